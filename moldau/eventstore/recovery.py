@@ -1,7 +1,7 @@
 """Finds incomplete transactions after a mirror of an event store was promoted by force.
 
-The mirror's partitions may end at different moments. A transaction is *torn* if only some of its partitions have kept
-it. Only the application can complete or undo it. So a store does not open after a forced promotion until
+The mirror's partitions may end at different moments. A transaction is *torn* if its records reached the mirror in only
+some partitions. Only the application can complete or undo it. So a store does not open after a forced promotion until
 `moldau eventstore recover` has listed the torn transactions.
 """
 
@@ -43,8 +43,8 @@ async def require_recovered(log: TopicLog, topic: str) -> None:
         if error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             return  # Skip the check for a client without read permission, because it cannot load a wrong state.
         raise
-    # `moldau eventstore recover` writes a record, which retention or trimming may have deleted since. All events from
-    # before the promotion are then gone too, so no recovery is needed.
+    # `moldau eventstore recover` writes a marker record, but retention or trimming may have deleted it since. So the
+    # marker is not required if the log starts after the promotion: no events from before it are left.
     if not page.version and not (page.start_offset and await log.starts_after_promotion(page.start_offset)):
         raise StoreError(
             f"The topic {topic} was promoted with --force, so transactions and erasures may be incomplete. "

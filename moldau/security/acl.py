@@ -244,8 +244,8 @@ class Authorizer:
 
     def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
         users = self.super_users
-        # In super.users, `User:*` is not a wildcard, as in Kafka. In a tenant's list of administrators, it matches
-        # every user.
+        # As in Kafka, `User:*` is not a wildcard in super.users. In a tenant's list of administrators, it matches every
+        # user.
         return (
             principal in users
             or not users.isdisjoint(groups)

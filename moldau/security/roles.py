@@ -4,8 +4,9 @@ Granting a role gives a user several permissions (`RolePart`), such as reading t
 stored as the ACLs that it needs, plus a marker. A marker is a dummy ACL on a name such as `role:reader::topics:orders`.
 No topic can have such a name, so a marker permits nothing.
 
-The markers record which roles are granted, and therefore which ACLs are still needed. Because they are ordinary ACLs,
-they work with Apache Kafka, and are exported, backed up and separated by tenant. This module does no I/O.
+The markers record which roles are granted, and therefore which ACLs are still needed. Markers are ordinary ACLs, so
+they work with Apache Kafka too. Exports, backups and tenant isolation treat them like any other ACL. This module does
+no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Explains why a registry rejected a schema as incompatible.
 
 Registries describe incompatibilities in different ways, and some give no reason. This module therefore fetches the old
-version and compares the schemas itself. It falls back to the registry's messages if it finds no difference or may not
-read the compatibility level.
+version and compares the schemas itself. The registry's messages are used instead if the comparison finds no difference,
+or if the client is not allowed to read the compatibility level.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ tenants can use the same id for different schemas. The copy therefore gets the h
 The header includes the topic id, because the name of a shared topic can later be reused for another tenant's topic. The
 CRC-32 checksums let readers ignore the header if the key or value was changed after the copy.
 
-Without the right `describe-configs` on the cluster, a client cannot tell which topics belong to other tenants. It then
+Without `describe-configs` permission on the cluster, a client cannot tell which topics belong to other tenants. It then
 treats every topic as another tenant's.
 """
 

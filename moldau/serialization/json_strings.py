@@ -76,8 +76,8 @@ def marked_values(value: Any, headers: _Headers) -> list[Any]:
 def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
     """Update the header `moldau.json.strings` after a transform has moved fields. Return all headers.
 
-    `before` and `after` are the record's value before and after the transform. `marked` holds the values that the
-    header named in `before`. They are found in `after` by object identity.
+    `before` and `after` are the record's value before and after the transform. `marked` holds the values of the fields
+    that the header listed before the transform. These values are found in `after` by object identity.
     """
     if not (names := _names(after, headers)):
         return headers
@@ -126,7 +126,8 @@ def _at(root: dict[str, Any], path: Sequence[str]) -> Iterator[Any]:
     """Yield the strings and lists at or below a path of keys, descending into every list on the way.
 
     CPython shares one object between equal strings of one character. Such a string is therefore replaced with a new
-    object, so that its identity differs from the identity of an unmarked field.
+    object, because callers recognize the yielded values by identity. Otherwise an equal string in another field would
+    match too.
     """
     pending: list[tuple[Any, Sequence[str]]] = [(root, path)]
     while pending:

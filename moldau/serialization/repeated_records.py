@@ -1,4 +1,4 @@
-"""Defines the header `moldau.repeated`, which marks rows that a CDC connector sends again on its own.
+"""Defines the header `moldau.repeated`, which marks rows that a CDC connector has decided to send again.
 
 Such a record is caused neither by a database change nor by a user's request.
 

@@ -104,8 +104,8 @@ class SchemaCache:
         """Return the schema with this id or GUID. Raise InvalidData if the registry still lacks it after a delay.
 
         Pass the record's `topic`, because schema ids are unique only within a tenant. A dead letter has the schema id
-        of its original topic. For a possible dead letter, pass the result of `wire_format.schema_topics(topic, headers,
-        data)` as `topic`.
+        of its original topic. So if the record could be a dead letter, pass the result of
+        `wire_format.schema_topics(topic, headers, data)` as `topic`.
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:

@@ -252,7 +252,8 @@ class SerializerSettings:
                     access_token.SCOPE: self.scope,
                 }
             )
-        # If the user explicitly asked to inherit the login, send it to any address. Otherwise the address must be safe.
+        # If the user explicitly asked to inherit the login, send it to any address. Otherwise send it only over HTTPS
+        # or to a loopback address.
         return _sasl_login(self.inherited) if self._asks_to_inherit or takes_login(url) else {}
 
     @property

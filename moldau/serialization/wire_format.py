@@ -114,8 +114,8 @@ def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_ke
 def origin_mark(origin: str, key: bytes | None, value: bytes | None) -> bytes:
     """Return the value of the origin header for a copied record.
 
-    The header includes checksums of the key and value. If they are later serialized again, readers can tell that the
-    header no longer applies.
+    The header includes checksums of the key and value. If the key or value is later serialized again, readers can tell
+    that the header no longer applies.
     """
     return f"{origin}:{_checksum(key)}:{_checksum(value)}".encode()
 
@@ -129,8 +129,9 @@ def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool)
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
     """Return the headers for a record whose key or value was serialized again.
 
-    The origin header names the topic that the bytes were copied from, and applies only while its checksum matches them.
-    The new bytes could happen to equal the old bytes, so the checksum of that key or value is removed.
+    The origin header names the topic that a record was copied from. Readers trust that header if its checksum matches
+    the bytes. The new bytes could happen to equal the old bytes and still match, so the checksum of the serialized key
+    or value is removed from the header.
     """
 
     def revoked(mark: bytes | None) -> bytes | None:

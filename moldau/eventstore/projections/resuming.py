@@ -38,8 +38,8 @@ class Resumer:
         """Prepare the view to continue at `checkpoint`. Return the `Deleted` events that it has missed.
 
         `source` describes what the view has read, and is updated here. It can be behind `checkpoint`, because earlier
-        releases of Moldau advanced only the checkpoint. `is_recorded` is false if the database does not store `source`
-        at all. The result is then empty.
+        releases of Moldau advanced only the checkpoint. If the database does not store `source`, `is_recorded` is false
+        and the result is empty.
 
         Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
@@ -106,8 +106,8 @@ class Resumer:
         """
         input = self._input
         kind = input.codec.class_of(decoded)
-        # `decoded` is the type that these events had when they were skipped. If that type still has no handler, decode
-        # only the first event, to test whether the upcaster has changed.
+        # `decoded` is the type that these events were decoded to when the view skipped them. If that type still has no
+        # handler, decode only the first event, to test whether the upcaster has changed.
         is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))
         # An upcaster may turn one stored type into several types. Exclude the types that the view has already applied.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}

@@ -1,8 +1,8 @@
 """Builds a new version of a projection's tables in the same SQLite file, and then switches to it.
 
 The tables in use are called live, and the new tables are called staged. The names of staged tables and indexes have the
-prefix `moldau_HASH_vN_`. Each transaction of a build temporarily gives the staged tables the live names, and undoes
-that before it commits. Even raw SQL therefore reaches the staged tables, and other connections see no change.
+prefix `moldau_HASH_vN_`. Each transaction of a build renames the staged tables to the live names, and renames them back
+before it commits. Even raw SQL therefore reaches the staged tables, and other connections see no change.
 
 The switch keeps SQL views and the triggers of other tables. It fails if another table has a foreign key to one of the
 projection's tables. It also fails if a SQL view does not work with the new tables.

@@ -1,11 +1,11 @@
 """Manages the versions of a view: a new version is built beside the live one, and then replaces it.
 
 An interrupted build resumes at the next run. When a new version goes live, unfinished builds of lower versions are
-discarded. The old tables are dropped too, because personal data would no longer be erased from them. Going back to the
-old version therefore means building it again.
+discarded. The old version's tables are dropped too, because personal data would no longer be erased from them. Going
+back to the old version therefore means building it again.
 
-Moldau before 0.3 did not record a view's tables. For such a view, every table that the new version names is assumed to
-belong to it.
+Moldau before 0.3 did not record a view's tables. If such a release built the live version, all tables of the new
+version are assumed to belong to the view.
 
 Callers must hold the lock on the view's row in `moldau_projections`, except for `move_checkpoint` and `redirected`.
 """

@@ -120,8 +120,8 @@ class ViewWaiter:
                 "lost events, perhaps in a restore or an unclean election. Read the stream. If your write is "
                 "missing, repeat the write. Otherwise rebuild the view"
             )
-        # Look for skipped events only after the last applied event of each partition. An earlier skipped event does not
-        # show that the awaited write was skipped.
+        # In each partition, consider only events that were skipped after the last applied event. An earlier skip does
+        # not prove that the awaited write was skipped.
         unapplied = [range(source.settled.get(partition, 0), end) for partition, end in enumerate(wanted.offsets)]
         for name, types in source.skipped.items():
             for decoded, offsets in types.items():

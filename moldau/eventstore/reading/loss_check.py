@@ -1,7 +1,8 @@
 """Checks that a partition still has the records that a reader has seen.
 
-A reader keeps an anchor: the checksum of the last record that it used. After each reconnect, the reader looks that
-record up, and `compare_position` decides. Positions have no leader epoch, because earlier releases must read them too.
+A reader keeps an anchor: the checksum of the last record that it used. After each reconnect, the reader fetches that
+record again, and `compare_position` compares it with the anchor. Leader epochs are not used, because positions must
+stay readable for earlier releases of Moldau.
 
 Without an anchor, a loss is detected only if the log ends before the reader's offset. A record that retention has
 deleted cannot be checked. A record of a deleted stream can be checked only if it was among the stream's last 10,000
@@ -43,7 +44,7 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
     `anchor` identifies the newest record that the reader depends on, by its offset and checksum. That record must be
     unchanged, and no other record may lie between it and `offset`. The log must not end before `offset`.
     """
-    # A new leader's high watermark may be too low at first, which would look like a loss. This request fails until the
+    # A new leader's high watermark may be too low at first, which would look like a loss. `log.end` fails until the
     # high watermark is up to date.
     await log.end(partition)
     first, stop = (offset, offset) if anchor is None else (anchor.offset, max(offset, anchor.offset + 1))

@@ -42,8 +42,8 @@ class PartitionReader:
         self._topic = parts.topic
         self._unreadable = parts.unreadable
         self._log = log
-        # `verify` must run again after each broken connection or leader change. This is the count of such interruptions
-        # at its last run.
+        # `verify` must run again after each broken connection or leader change. This is the value of
+        # `log.interruptions` when `verify` last ran.
         self._verified: int | None = None
         # The events of these streams are hidden, because the streams are deleted later in the log.
         self._deleted: dict[str, Anchor] = {}
@@ -66,8 +66,8 @@ class PartitionReader:
     async def read(self, wait_s: float = 0, *, advances: bool = False) -> EventPage:
         """Return the next page.
 
-        With `advances`, wait until open transactions no longer block the reader. Use it only if the reader is not at
-        the end of the log.
+        With `advances`, wait until open transactions no longer block the reader. Set `advances` only if the reader is
+        not at the end of the log.
         """
         log, partition = self._log, self.partition
         while True:

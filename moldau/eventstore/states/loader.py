@@ -124,8 +124,8 @@ class StateLoader:
     ) -> LoadedState:
         """Load the current state of a stream.
 
-        The command `id` and the queries in `others` are looked up in the same request. If they show that the command
-        was already handled, the returned state is None.
+        The request that reads the stream also looks up the command's `id`, and runs the queries in `others`. If the
+        results show that the command was already handled, the returned state is None.
 
         Raise StreamDeleted for a deleted stream, UnknownEvent for an undecodable event, and StoreError if events are
         missing.

@@ -60,7 +60,7 @@ class Attempts:
         self.finished = 0  # deliveries that succeeded
         self._run = run
         self._blocked = 0  # the number of failed events that cannot be parked because of `max_parked`
-        self._calls: set[asyncio.Future[None]] = set()  # this partition's part of `RunContext.calls`
+        self._calls: set[asyncio.Future[None]] = set()  # this partition's entries in `RunContext.calls`
         self._is_stopping = False
 
     @property

@@ -3,8 +3,8 @@
 There are two kinds:
 
 - Held events wait behind a parked event, which is an event that was set aside because its handler failed.
-- Skipped events have a type that the running program does not know. A later version with a handler for that type gets
-  them, out of order.
+- Skipped events have a type that the running program does not know. If a later version of the program handles that
+  type, it receives these events out of order.
 
 In this module, a process is one instance of a process manager's workflow, such as one order.
 
@@ -97,7 +97,7 @@ class Backlog:
     async def load(self, ledger: Ledger, offset: int, *, follows_earlier_release: bool) -> int:
         """Load the list of waiting and skipped events, and return the offset from which to read.
 
-        That is the committed `offset`, or an earlier one if skipped events can now be delivered. The list is also
+        Reading starts at the committed `offset`, or earlier if skipped events can now be delivered. The list is also
         reconciled with the failed (parked) events in `ledger`.
         """
         run, self._end = self._run, offset
@@ -148,9 +148,9 @@ class Backlog:
 
         A held event has waited behind a parked (failed) event.
 
-        A later version of the program that knows the type gets the skipped events. For a subscription, this covers only
-        the event's own stream, because another version may already have handled the type in other streams. For a
-        process manager, it covers all streams, because a process manager ignores repeated events.
+        A later version of the program that knows the type receives the events of that type from this offset on. A
+        subscription receives them only for this event's stream, because another version may already have handled the
+        other streams. A process manager receives them for all streams, because it ignores repeated events.
         """
         skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):

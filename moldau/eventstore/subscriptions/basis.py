@@ -1,4 +1,4 @@
-"""Checks that a subscription's work is still based on existing records.
+"""Checks that the records that a subscription has read or written still exist.
 
 A subscription uses several partitions: for events, for failed events that were set aside, and for a process manager's
 steps and commands. Restoring a backup can reset each partition to a different moment. A partition loses only its newest
@@ -66,7 +66,8 @@ class Basis:
         self._events = logs[topic]
         self._logs = {short_id(log): (name, log) for name, log in logs.items()}
         # The newest written record, by (topic, partition, counter). The counter increases whenever the log may have
-        # lost records. Without it, a write after a loss would replace the lost record's entry, and hide the loss.
+        # lost records. Without the counter, a write after a loss would replace the lost record's entry, and hide the
+        # loss.
         self._written: dict[tuple[str, int, int], Written] = {}
         self._verified = self.epoch
         self._lock = asyncio.Lock()

@@ -1,8 +1,9 @@
 """Stores a subscription's checkpoints in the stream `NAME/TOPIC_ID/PARTITION/checkpoints` of `TOPIC-parked`.
 
-A checkpoint is appended before each offset commit. It identifies the newest records that were read and written up to
-that offset, so that their loss can be detected. It cannot be stored in the commit's metadata for two reasons: earlier
-releases expect that metadata to be unchanged, and recovery needs older checkpoints too.
+A checkpoint is appended before each offset commit. It identifies the last event that the subscription has read, and the
+last record that it has written to each partition. To detect a data loss, the subscription later checks that those
+records still exist. The checkpoint cannot be stored in the commit's metadata for two reasons: earlier releases expect
+that metadata to be unchanged, and recovery needs older checkpoints too.
 """
 
 from __future__ import annotations

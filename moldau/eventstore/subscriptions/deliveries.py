@@ -167,7 +167,7 @@ class Deliveries:
         """Yield a parked (set-aside) event, then the later events for the same process manager instance.
 
         The events may be from any stream. `collecting` is the pending result of `collect`, which holds a limited number
-        of them. If there may be more, the log is scanned for the rest.
+        of events. If that limit was reached, the log is scanned for the rest.
         """
         collected = await collecting
         first = collected[entry.key]

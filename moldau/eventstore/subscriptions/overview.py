@@ -48,7 +48,7 @@ def subscriptions_of(connection: Connection, topic: str, *, count_records: bool 
     Raise NotFound if the topic does not exist.
 
     With `count_records`, the unread batches are fetched and their records counted, to make the lag exact.
-    `record_counts` limits how much is fetched.
+    The module `record_counts` limits the amount that is fetched.
     """
 
     async def read(log: EventLog) -> list[SubscriptionSummary]:

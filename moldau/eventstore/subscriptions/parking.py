@@ -119,7 +119,7 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
         For internal use.
         """
         # An upcaster can split one record into several events, and `part` is this event's index among them. Add the
-        # index only if several of these events can be parked at once. All other keys then stay the same as in earlier
+        # index only if several of these events can be parked at once. Otherwise keep the key format of earlier
         # releases.
         part = f".{self.part}" if self.part and (self.process or not self.holds_stream) else ""
         return f"{self.version}{part}:{len(self.timeout)}:{self.timeout}:{self.stream}"

@@ -9,8 +9,8 @@ held back by a parked event. Held events are not copied: a replay reads them fro
 never move the offset.
 
 A `Forgotten` event announces that a person's data was erased. Its handler starts only after all other running handlers
-have returned. Otherwise one of them could store a personal value just after the `Forgotten` handler has deleted it.
-Handlers that have timed out, or that run in other OS processes, are not waited for.
+have returned. Otherwise a running handler could store a personal value again after the `Forgotten` handler has deleted
+that value. Handlers that have timed out, or that run in other OS processes, are not waited for.
 """
 
 from __future__ import annotations
@@ -161,8 +161,8 @@ class PartitionWorker:
     async def _claim(self) -> None:
         """Take ownership of the partition and restore its state. Earlier owners are fenced.
 
-        Fencing keeps an earlier owner from changing the table of failed (parked) events. If it removed an event from
-        that table, this worker would keep making later events wait for the removed event.
+        A fenced owner cannot change the table of failed (parked) events. Without fencing, it could remove a parked
+        event unnoticed, and this worker would keep holding back the events that wait for that event.
 
         Taking ownership has three steps. First, read who the owner is. Then commit the offset, which proves that this
         worker is still a member of the group. Finally, replace the owner, unless it has changed meanwhile.
@@ -299,9 +299,9 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    # This reader started at an earlier offset than the previous reader had reached, and has now passed
-                    # that point. It cannot know whether it saw the same records. So check that the previous reader's
-                    # last record still exists.
+                    # This reader has now reread everything up to `known`, where the previous reader stopped. The log
+                    # may have lost records between the two reads. So check that the previous reader's last record still
+                    # exists.
                     if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
@@ -328,7 +328,7 @@ class PartitionWorker:
             await self._has_room.wait()
         for delivery in deliveries:
             # The event may already have been set aside as failed (parked), by an earlier release or just before a
-            # crash. In that case, make later events wait for it again.
+            # crash. In that case, restore the hold, which makes later events wait for the parked event.
             if entry := self._parked(delivery):
                 await self._backlog.hold(structs.replace(entry, process=self._entry(delivery).process), delivery)
         # Nothing is awaited from here on, so a replay sees either all of this record's events or none.

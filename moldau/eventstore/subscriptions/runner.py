@@ -263,9 +263,9 @@ class Subscriber:
 async def _store_loss(run: RunContext) -> None:
     """Save evidence of a data loss in the checkpoints, so that a restart detects the loss too.
 
-    Restoring the brokers from a backup also restores older checkpoints. These match the restored log, so a restart
-    would notice nothing. This function therefore stores the positions that were reached before the loss, which no
-    longer match the log.
+    Restoring the brokers from a backup also restores older checkpoints. Those checkpoints match the restored log, so a
+    restart would notice nothing. This function therefore appends a checkpoint with the positions from before the loss.
+    A restart then finds that the log does not match that checkpoint.
     """
     try:
         for partition, place in run.basis.places.items():

@@ -3,8 +3,8 @@
 The checkpoints are in the topic `TOPIC-parked`. The last checkpoint is used if the group has no committed offset, or if
 the committed offset is ahead of that checkpoint. An offset that an operator has set takes precedence.
 
-If the checkpoint depends on lost records, the run raises `EventsLost`. With `skip_deleted`, it continues from the last
-checkpoint before the loss.
+If the checkpoint depends on lost records, the run raises `EventsLost`. With `skip_deleted`, the run instead continues
+from the last checkpoint before the loss.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ class Start(NamedTuple):
 async def find_start(run: RunContext, partition: int, owner: Owner | None, checkpoints: CheckpointLog) -> Start:
     """Return where to resume a partition.
 
-    Raise EventsLost if its progress depends on lost records, unless `skip_deleted` is set or an operator has reset the
-    offset. Raise OffsetUnknown if no checkpoint shows where to continue.
+    Raise EventsLost if the last checkpoint depends on lost records. The loss is accepted if `skip_deleted` is set, or
+    if an operator has reset the offset. Raise OffsetUnknown if no checkpoint shows where to continue.
     """
     await run.basis.verify()
     committed = (await run.group.committed()).get(partition)

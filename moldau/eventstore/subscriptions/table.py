@@ -2,7 +2,7 @@
 
 Each record sets or deletes a key. It also carries a "floor": all records up to that stream version are obsolete. A
 reader takes the floor from the last record, and starts reading there. Writers copy the oldest entries to the end of the
-stream. This makes their original records obsolete, so the floor keeps rising.
+stream. The original records of these entries are then obsolete, so the floor keeps rising.
 """
 
 from __future__ import annotations

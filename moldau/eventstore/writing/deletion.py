@@ -1,11 +1,12 @@
 """Deletes an event stream by appending two records: a marker and an entry in a list of deleted streams.
 
-The marker stays in the stream forever. It names the stream's event types, so that a projection can tell whether it is
-affected.
+The marker stays in the stream forever. It names the stream's event types, so that a projection can tell whether the
+deletion affects its tables.
 
 Each partition has one list of deleted streams. An entry holds up to 54 kB of checksums of the stream's events. Readers
-need these checksums to detect data loss. A reader checks that its most recently read event still exists. If the log
-cleaner has removed that event, its checksum shows that it was deleted and not lost.
+need these checksums to detect data loss. A reader checks that its most recently read event still exists. If that event
+is gone, the reader looks for its checksum in the list. A match shows that the event was deleted on purpose, and was not
+lost.
 """
 
 from __future__ import annotations

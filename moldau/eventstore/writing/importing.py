@@ -1,7 +1,8 @@
 """Imports events from another store, keeping their ids, metadata, times, and order within a partition.
 
 An import can be repeated or continued: events that are already stored are compared and skipped. Each event gets a
-random `moldau.import` value in its metadata, so that readers can tell when a lost event was imported again.
+random `moldau.import` value in its metadata, which differs on each import. If an event is lost and imported again, its
+checksum therefore changes, and readers detect the loss.
 """
 
 from __future__ import annotations

@@ -59,8 +59,8 @@ class StreamWriter:
         """
         write_id = id or new_id()
         if expected is not None:
-            # Check the id first. A restarted caller may have reloaded the version after its first attempt succeeded,
-            # and the version check would then accept a duplicate.
+            # Check the id first. A caller may append, restart, read the new version, and repeat the append. The version
+            # check alone would accept that duplicate.
             history = self.parts.log.history
             earlier = (await self._head(stream, id)).found
             if earlier is None and history != self.parts.log.history:

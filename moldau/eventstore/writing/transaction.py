@@ -153,7 +153,8 @@ class Transaction:
         """Close the transaction, and return the streams that its commit must write or check.
 
         The transaction may have used cached states from earlier commits. Each of those commits wrote a record as proof,
-        called a receipt. The result includes the receipts to check, so that this commit fails if they no longer exist.
+        called a receipt. The result includes the streams of the receipts to check. If such a receipt is gone, the
+        cached state may be wrong, and this commit fails.
         """
         self._ended = True
         touched = dict(self._touched)

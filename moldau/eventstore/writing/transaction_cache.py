@@ -62,9 +62,10 @@ class TransactionCache:
                 del self._guesses[next(iter(self._guesses))]
 
     def saw(self, stream: str, version: int) -> None:
-        """Compare a stream's cached state with its actual version, and adjust how much the cache is trusted.
+        """Compare a stream's cached state with its actual version, and update the credit (the cache's score).
 
-        A cached state affects the trust even if no transaction has used it. A stale state is removed.
+        A current state raises the credit. A stale state lowers it, and is removed. States are scored even if no
+        transaction has used them, so the credit can recover while the cache is not in use.
         """
         guess = self._guesses.get(stream)
         if guess is not None and guess.version == version:

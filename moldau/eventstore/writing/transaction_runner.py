@@ -1,7 +1,7 @@
 """Runs the function of `Store.atomically` until its transaction commits.
 
 Transactions are optimistic: after a conflict, the function runs again. Only the last run takes effect, and earlier runs
-may see stale or inconsistent stream states. An exception from the function may be caused by such states. It therefore
+may see stale or inconsistent stream states. Such states can make the function raise an exception. So an exception
 reaches the caller only if all states that the function read were current at the same moment.
 
 Each commit includes a *receipt*: an extra record that has the transaction's id. If the broker's response is lost, the
@@ -68,7 +68,7 @@ class TransactionRun:
         self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
         self._is_consistent = True  # whether the states that the function saw were all current at one moment
-        # Used to notice a data loss while the function runs. It is the log's count of losses before the call.
+        # The log's count of data losses before the function was called. A change reveals a loss during the call.
         self._history = 0
 
     async def run(self) -> Committed:

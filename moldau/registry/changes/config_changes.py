@@ -100,8 +100,8 @@ def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool)
 
     If `mode` is None, the mode is removed.
 
-    Unless `force` is set, switching to IMPORT requires that all versions in the scope are deleted. It then removes the
-    soft-deleted versions permanently.
+    Unless `force` is set, switching to IMPORT requires that all versions in the scope are deleted. The switch then
+    removes the soft-deleted versions permanently.
     """
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)

@@ -1,7 +1,7 @@
 """Data contracts: the metadata and rule set of a schema version. Rules are stored here and executed by serializers.
 
-A new version takes its metadata and rules from the request. If the request has none, it inherits them from the previous
-version. They are then merged with the defaults and overrides in the subject's config.
+A new version takes its metadata and rules from the request. If the request has none, they are inherited from the
+previous version. In both cases, they are merged with the defaults and overrides in the subject's config.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def canonical(
     """Parse a submitted schema and return it in the form in which it would be stored.
 
     Raise RegistryError if the schema is invalid. `is_new` enables stricter checks, for example that default values have
-    the right type. They do not apply in IMPORT mode.
+    the right type. These checks do not apply in IMPORT mode.
     """
     # Imports are not strict, because they must accept whatever the original registry accepted.
     strict = is_new and state.mode(subject) != "IMPORT"
@@ -136,8 +136,8 @@ def _newest(
 def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
     """Return whether a stored version has the given schema. Differences in formatting are ignored.
 
-    A schema also matches if it defines types inline that the stored version takes from referenced schemas. Clients that
-    generate schemas from classes send that form.
+    If the stored version imports types from referenced schemas, a schema that defines those types inline matches too.
+    Clients that generate schemas from classes send the inline form.
     """
     is_resolved = bool(version.references) and not wanted.references
     if version.kind != kind or (version.references != wanted.references and not is_resolved):

@@ -67,7 +67,7 @@ class WriteHandlers:
                 return {"id": version.id}
             body = {"id": version.id, "version": version.version, "guid": version.guid}
             # Include the full schema if the registry may have added metadata or rules. Otherwise the client would keep
-            # using the schema as it sent it.
+            # using its own copy, which lacks these additions.
             return {**body, **version_json(version, asked)} if version.metadata or version.rule_set else body
 
         # Serializers mostly register schemas that already exist, and those requests need no leader.

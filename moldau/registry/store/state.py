@@ -99,7 +99,7 @@ class RegistryState:
         self._id_base = id_base
         self.leader = ""  # the address in the latest leader record
         self.leader_cluster = ""  # the id of that leader's cluster; earlier releases did not store it
-        self.is_mirrored: bool | None = None  # whether a mirror still writes a tenant's schemas; None if none has begun
+        self.is_mirrored: bool | None = None  # whether a mirror still writes a tenant's schemas; None if never mirrored
         self._subjects: dict[str, dict[int, SchemaVersion]] = {}
         # The versions that use each schema id, keyed by (context, id). The inner dicts are changed in place, so readers
         # must copy them. Replacing them would be slow, because thousands of subjects may share one schema.
@@ -332,8 +332,8 @@ class RegistryState:
     def effective_setting(self, kind: KeyType, subject: str | None) -> dict[str, Any]:
         """Return a subject's config or mode, including inherited fields.
 
-        A subject inherits each field from its context, and then from the context `.__GLOBAL`. For the default context,
-        the setting with the scope None takes the place of the context's setting. Other contexts do not inherit it.
+        A subject inherits each field from its context, and then from the context `.__GLOBAL`. The default context's
+        setting is stored with the scope None. Subjects in other contexts do not inherit that setting.
         """
         context = DEFAULT_CONTEXT if subject is None else context_of(subject)
         above = None if context == DEFAULT_CONTEXT else str(QualifiedSubject(context, ""))

@@ -52,7 +52,7 @@ def inside_tenant(
     records, answer = decide(scoped)
     if records and scoped.state.is_mirrored and not by_mirror:
         raise errors.not_permitted(
-            "A mirror copies this tenant's schemas. Change them at the source until its promotion"
+            "A mirror copies this tenant's schemas. Change them at the source until the mirror is promoted"
         )
     if records and view.state.mode(None) == "READONLY_OVERRIDE":
         raise errors.not_permitted("The registry is in read-only mode for all tenants")

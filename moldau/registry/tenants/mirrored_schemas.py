@@ -1,8 +1,8 @@
 """Copies a mirrored cluster's schemas into a tenant. The schemas keep their ids and versions.
 
 The mirror copies the source's `_schemas` to `TENANT._schemas`. The leading registry keeps the tenant's schemas in sync
-with that topic, and rejects other writes to them. When the mirror is promoted, the registry copies any last changes and
-makes the schemas writable.
+with that topic, and rejects other writes to those schemas. When the mirror is promoted, the registry copies any last
+changes and makes the schemas writable.
 """
 
 from __future__ import annotations

@@ -1,13 +1,15 @@
 """Chooses which tenant's schemas a request works on. The handler cannot see any other schemas.
 
 - A tenant's user gets that tenant's schemas, or the schemas of a topic that is shared with the tenant.
-- Any other user gets the schemas outside tenants, or the schemas of a tenant's topic by giving the topic's full name.
+- A user without a tenant gets the schemas that belong to no tenant. Such a user can also get the schemas of a tenant's
+  topic, by giving the topic's full name.
 - The path prefix `/tenants/NAME` selects that tenant's schemas. Only users without a tenant may use it.
 - The path prefix `/topics/NAME` changes only how schema ids are looked up: it names the topic of the record.
 
 After imports, two tenants can use the same id for different schemas. An id is therefore looked up in the tenant that
 owns the record's topic. A client names the topic with the `topic` parameter, the `subject` parameter or the path
-prefix. If it names no topic and may read several different schemas with that id, the request fails with HTTP 409.
+prefix. Without a topic, the request fails with HTTP 409 if the id matches several different schemas that the client may
+read.
 
 GUIDs, and ids of one million or more, are treated as unique across tenants. Such an id is also looked up in the other
 topics that the caller may read. A record therefore stays readable after it is copied, for example to a dead letter
@@ -59,7 +61,7 @@ def require_operator(asked: RegistryRequest) -> None:
 
 
 def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
-    """Return the request with the schemas of one tenant, of one shared topic, or outside all tenants.
+    """Return the request with its view narrowed to one tenant, one shared topic, or the schemas without a tenant.
 
     `asked` must have the view of the whole registry. Raise RegistryError if access is denied, or if the requested
     tenant or schema id cannot be resolved.
@@ -151,7 +153,7 @@ class _Reader:
         """Choose the schemas for a record that is not marked as a copy from another topic.
 
         The record could still be a copy. So if a shared topic uses the same id for a different schema, add a warning.
-        It is not an error, because then the tenant could not read its own records with that id either.
+        Raising an error instead would also keep the tenant from reading its own records with that id.
         """
         chosen = self._of_record(topic)
         is_own_topic = self.tenant is not None and topic not in self.tenant.shares
@@ -192,9 +194,10 @@ class _Reader:
 
         `origins` lists these topics, from the record's headers. Normally the schema id is looked up for the topic in
         which the record was first written. But a program that copied the record may have serialized it again, with a
-        new schema id. So the origins are searched backwards, and the search stops at a topic whose subject has the id.
+        new schema id. So follow the copies back from `topic`, and stop at the first topic whose subject has the schema
+        id.
 
-        The search does not stop if the next origin includes a topic id. That id means that the client has verified that
+        Do not stop there if the next origin includes a topic id. The client adds the topic id only after verifying that
         the record was copied unchanged.
         """
         own, source = self.own, topic
@@ -288,15 +291,15 @@ class _Reader:
             return named
         if not meant:
             return self._only_meaning() if self._is_unique() else named
-        # The owner's subject is not shared, but the caller may read the same schema elsewhere.
+        # The owner's subject is not shared, so look for an identical schema that the caller is allowed to read.
         others = chain([own], self._having_wanted())
         return next((other for other in others if _content(other) in meant), named)
 
     def _is_unique(self) -> bool:
         """Return whether the requested id or GUID is unique across tenants.
 
-        GUIDs are unique. Generated ids are too, because each tenant takes them from its own random range. Lower ids
-        come from imports, and may begin at 1 in every tenant.
+        GUIDs are unique. Generated ids are too, because each tenant takes them from its own random range. Ids below
+        `IDS_FROM` come from imports, and may begin at 1 in every tenant.
         """
         return "guid" in self.own.request.path or self._id() >= IDS_FROM
 

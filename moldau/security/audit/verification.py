@@ -1,8 +1,8 @@
 """Verifies an audit log: every line against its hash, and every file against the previous one.
 
-It detects changed, removed, added and moved lines, and missing files between others. Lines that were cut off the end of
-a file are detected only if a later file exists, or if the caller knows the last hash. Otherwise the log just looks as
-if its broker had not shut down cleanly.
+It detects changed, removed, added and moved lines, and files that are missing from the middle of the log. Lines that
+were cut off the end of a file are detected only if a later file exists, or if the caller knows the last hash. Otherwise
+the log just looks as if its broker had not shut down cleanly.
 """
 
 from __future__ import annotations

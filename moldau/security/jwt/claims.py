@@ -1,7 +1,7 @@
 """Parses JSON Web Tokens (RFC 7519) and validates their claims. `signatures.py` verifies their signatures.
 
 Anything ambiguous is rejected: non-canonical base64, duplicate names, and headers that change what is signed. Unsigned
-tokens are accepted only with `unsigned`, which is meant for tests because anyone can forge them.
+tokens are accepted only with `unsigned`, which is meant for tests: anyone can forge an unsigned token.
 
 An error message never contains a token or a claim's value. This module does no I/O.
 """

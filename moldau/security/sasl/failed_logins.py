@@ -18,8 +18,8 @@ class FailedLoginLimiter:
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
-        # Each address has a leaky bucket that counts its failed logins. This holds the bucket's level and the time of
-        # the last failure. The oldest failure comes first.
+        # Each address has a leaky bucket that counts its failed logins. This maps the address to (bucket level, time of
+        # the last failure), ordered by that time, oldest first.
         self._levels: dict[str, tuple[float, int]] = {}
 
     def failed(self, address: str, now_ms: int) -> None:

@@ -212,7 +212,8 @@ def _regrouped(
 ) -> dict[str, dict[bytes, AclBinding]]:
     """Group `acls` by the part of their principal's name before the slash, even if no such tenant exists.
 
-    `before` holds the previous ACLs, and `by_owner` holds their groups. A group is reused if its ACLs are unchanged.
+    `before` holds the previous ACLs, and `by_owner` is the previous result. A group is reused if its ACLs are
+    unchanged.
     """
     if acls is before:
         return by_owner

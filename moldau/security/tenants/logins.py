@@ -1,8 +1,8 @@
 """Decides whether the rules for tenants allow a client with valid credentials to log in.
 
-A client's tenant comes from a token claim or a certificate mapping rule, if its listener has one configured. The user
-name then cannot select a different tenant. Otherwise the name alone decides: `red/alice` belongs to `red` if that
-tenant exists. Without such a tenant, `red/alice` is an ordinary user.
+A listener can be configured to take the client's tenant from a token claim or a certificate mapping rule. The user name
+then cannot select a different tenant. Otherwise the name alone decides: `red/alice` belongs to `red` if that tenant
+exists. Without such a tenant, `red/alice` is an ordinary user.
 
 This module does no I/O.
 """
@@ -34,8 +34,8 @@ def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | No
 def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[str], principal: str) -> str:
     """Return a rejection message if the principal belonged to a deleted tenant, and otherwise "".
 
-    That tenant's clients may still be running. They would reconnect as users without a tenant, and get the rights of
-    `User:*` on the whole cluster.
+    That tenant's clients may still be running. Without this check, they would reconnect as users without a tenant, and
+    get the rights of `User:*` on the whole cluster.
     """
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     if not separator or name in tenants or name not in deleted:
@@ -44,7 +44,7 @@ def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[st
 
 
 def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str:
-    """Return a rejection message if the principal's tenant forbids PLAIN, OAuth and certificate logins, or "".
+    """Return a rejection message if the principal's tenant forbids PLAIN, OAuth and certificate logins, else "".
 
     Such credentials are kept outside the cluster, so they may belong to a deleted tenant of the same name.
     """
@@ -61,8 +61,8 @@ def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str
 def group_principals(tenant: Tenant | None, groups: Collection[str]) -> frozenset[str]:
     """Return the `Group:` principals for a user's groups.
 
-    The groups of a tenant's user get the tenant's prefix, so that they cannot escape its ACLs. A group that already has
-    the prefix stays unchanged.
+    The groups of a tenant's user get the tenant's prefix, so that only this tenant's ACLs apply to them. A group that
+    already has the prefix stays unchanged.
     """
     if tenant is not None:
         groups = [name if tenant.own_user(name) is not None else tenant.stored_user(name) for name in groups]

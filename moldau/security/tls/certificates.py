@@ -1,7 +1,7 @@
 """A small certificate authority, for development and small sites.
 
-Keys are ECDSA on P-256. Every client supports them, and a handshake takes a tenth of the broker's CPU time that RSA
-would take. This module needs the `security` extra; the broker itself does not import it.
+Keys are ECDSA on P-256. Every client supports them, and a handshake costs the broker a tenth as much CPU time as with
+RSA. This module needs the `security` extra; the broker itself does not import it.
 """
 
 from __future__ import annotations

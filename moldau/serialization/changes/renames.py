@@ -1,10 +1,10 @@
 """Maps declared fields to the columns of change events, across column renames.
 
 Capture connectors report renames in a header. Users can also declare a rename, together with the time when it happened.
-A declared rename applies to the records from before that time, unless a record's header already reports it.
+Records from before that time are assumed to have the old column name, unless their header already reports the rename.
 
-Field names refer to the column names that result from all declared renames. If a column is renamed after that, the
-field keeps reading the same column.
+A field is named after its column, with all declared renames applied. If the column is renamed again later, the field
+keeps reading that column.
 
 An undeclared rename may also give the field's name to a different column. Earlier rows then have the wrong values in
 that field. A program that reads the events as a table stops until the user declares the rename. A program that reads

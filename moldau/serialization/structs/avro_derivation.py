@@ -1,8 +1,7 @@
 """Derives an Avro schema from a Python type.
 
-Avro matches records and enums by name, so renaming a Python class must not rename them. If a field exists in the
-subject's latest version, the name of its type is taken from that version. So are the units of timestamps and the scales
-of decimals.
+Avro matches records and enums by name, so renaming a Python class must not rename the Avro type. If a field exists in
+the subject's latest version, it keeps that version's type name, timestamp unit and decimal scale.
 """
 
 from __future__ import annotations

@@ -29,8 +29,8 @@ _DAY_MS = 86_400_000
 def translator(schema: ParsedSchema, kind: Any, *, writes: bool) -> Translator | None:
     """Return a function that translates Kafka Connect's decimals, dates and times to msgspec's forms.
 
-    `writes` reverses the direction. Return None if nothing needs translating. The function modifies its argument, and
-    may raise ValueError or ArithmeticError.
+    `writes` reverses the direction. Return None if nothing needs translating. The returned function modifies its
+    argument, and may raise ValueError or ArithmeticError.
     """
     root, info = schema.document.root, mi.type_info(kind)  # type: ignore[attr-defined]
     builder = _TranslatorBuilder(writes)

@@ -27,8 +27,8 @@ _UNCHANGED = frozenset((str, float, bool, bytes, type(None)))
 def struct_writer(schema: ParsedSchema, kind: Any, *, validate: bool = False) -> Callable[[Any], bytes]:
     """Return a function that encodes values of the type `kind` as the payload after the schema id.
 
-    `validate` checks JSON against its schema. Raise SchemaError if the schema lacks a field of the type. The function
-    raises ValueError, TypeError or OverflowError.
+    `validate` checks JSON against its schema. Raise SchemaError if the schema lacks a field of the type. The returned
+    function raises ValueError, TypeError or OverflowError.
     """
     if schema.kind == "JSON":
         as_json = schema.typed_writer(validate=validate)

@@ -1,4 +1,4 @@
-"""Rewrites an ASOF JOIN to see all versions of a table's rows. This applies to tables with a primary key.
+"""Rewrites an ASOF JOIN on a table with a primary key, so that the join sees all versions of each row.
 
 The result matches a stream-table join in a stream program. The deletion of a row is a version too, and needs special
 care. It must take part in the join, so that it hides the row's previous version. But a left row that is joined with a

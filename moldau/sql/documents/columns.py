@@ -63,8 +63,8 @@ class InferredColumns:
     ) -> dict[str, list[Any]]:
         """Add columns for new fields, widen the types of `columns` to fit, and return the values by column.
 
-        `texts` returns the original text of the values. A text column uses it, so that a line that happens to be valid
-        JSON is not reformatted.
+        `texts` returns the original text of the values. A text column stores that text, so that a line that happens to
+        be valid JSON is not reformatted.
         """
         objects = [value if type(value) is dict else None for value in values]
         added = self._add(dict.fromkeys(chain.from_iterable(filter(None, objects))))

@@ -1,7 +1,7 @@
 """Recognizes from their notation which JSON numbers are decimals rather than doubles.
 
 A column is decimal if two conditions hold. All its numbers have the same number of digits after the point. And at least
-one number cannot be the printed form of a double: 12.50, for example, would be printed as 12.5.
+one number is written differently from how a double is printed: for example 12.50, where a double would give 12.5.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ accepted when it is sent again. To prevent that, the rejection is written as a r
 write with that id can commit. The record with a command's outcome is called its *receipt*.
 
 A *step* is a process manager's handling of one event. A step may be replayed after the code has changed, and its
-commands must then get the same ids. Renaming a command class changes no id. Adding or removing a command does not
-change the ids for other classes. See `CommandKeys`.
+commands must then get the same ids. Renaming a command class changes no id. Adding or removing a command affects only
+the ids of commands of the same class. See `CommandKeys`.
 """
 
 from __future__ import annotations
@@ -101,9 +101,9 @@ class CommandKeys:
     def _kind(self, number: int) -> tuple[str, str]:
         """Return the destination and the class name of the command at index `number`.
 
-        If a rejection handler has sent the command, the destination gets the suffix "+". Such commands must be tracked
-        separately, because a replay produces them later than the others. Until then, their classes would seem to have
-        been removed from the code.
+        If a rejection handler has sent the command, the destination gets the suffix "+". The suffix keeps such commands
+        in a separate group, because a replay produces them only after the rejection. In a shared group, their classes
+        would be missing at first, as if they had been removed from the code.
         """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
@@ -218,9 +218,9 @@ async def _stored_outcome(
 
     Raise Overtaken if there is no receipt.
 
-    Return None if the receipt has another correlation id, and so belongs to another event's command. This happens if
-    the log has lost an event, and a new event has the same stream and version. The commands of both events then get the
-    same ids.
+    Return None if the receipt has another correlation id, and so belongs to another event's command. This can happen
+    after the log has lost an event: a new event reuses the lost event's stream and version, so its commands get the
+    same ids as the lost event's commands.
     """
     name = receipt_name(log.partition_of(id), id)
     (page,) = await log.read_streams([StreamQuery(name, limit=1)])

@@ -58,13 +58,13 @@ class StepHistory:
 
         Return None if the instance has already handled that event or timeout.
 
-        The record's id is normally `trigger.id`. After a data loss, an obsolete record may already have that id. A new
-        id is then derived from `trigger.id`.
+        The id of the step's final record is normally `trigger.id`. After a data loss, an obsolete record may already
+        have that id. A new id is then derived from `trigger.id`.
         """
         if head.step is None:
             return Unhandled(trigger.id)
         if trigger.part and (first := await self.log.find(id, structs.replace(trigger, part=0).id)):
-            # An upcaster now splits this event into several. It may have been handled earlier, as one event.
+            # An upcaster now splits this event into parts. An earlier step may have handled the whole event.
             whole = decode_step(first).trigger
             if not whole.is_split and head.step.keeps(first.version) and await self._is_step_of(first, trigger):
                 return None

@@ -2,7 +2,7 @@
 
 A *process* is one instance of a process manager's workflow, such as one order. A *step* handles one event or timeout,
 called its trigger. The step's last record has `done=True` and holds the new state. That record's id is derived from the
-trigger. If the trigger is delivered again, the existing id shows that it was already handled.
+trigger. So if a record with that id exists, the trigger was already handled.
 
 If a step sends commands or sets timeouts, it first appends a record with `done=False`. It appends another such record
 for each rejected command. These records hold the state from before the step.

@@ -96,8 +96,8 @@ class ProcessSteps:
         self._history = StepHistory(self.parts, self.records, self.basis)
         self._states = StoredStates(self.parts, self.records)
         self._run_id = digest(new_id())[:12]
-        # Set when a new step finds that its command has already run. This suggests that the log has lost steps after
-        # they sent their commands.
+        # Set when a new step finds that its command has already run. The step has then probably run before, and the log
+        # has lost that run's records.
         self.is_recovering = False
         self._queues = WriteQueues()
         self._checks_states = True
@@ -185,8 +185,8 @@ class ProcessSteps:
     async def shrink(self, id: str) -> None:
         """Replace the stored steps of a finished workflow instance with a single marker.
 
-        The steps are kept if the state has personal values. When a person's data is erased, the state must be rebuilt
-        from those steps.
+        If the state has personal values, the steps are kept. They are needed to rebuild the state after a person's data
+        is erased.
         """
         last, version, *_ = head = await self.records.head(id)
         if last is None or head.is_shrunk or not (last.done and last.finished) or await self._history.loss(last):
@@ -255,10 +255,10 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Return a timeout that fired before this event, but whose record was lost. Return None if there is none.
+        """Return a timeout that fired before this event, but whose step the log has lost, or else None.
 
         Such a timeout looks pending, although its commands have taken effect. It must fire again before the event is
-        handled, because the event could cancel it.
+        handled. Otherwise the event's handler could cancel the timeout, and the state would not reflect those commands.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -286,8 +286,8 @@ class ProcessSteps:
     async def _begin(self, id: str, head: Head, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
         """Run a new step for an event or timeout, if the workflow instance still needs it.
 
-        An older version of the application may have skipped the event. Raise NeedsOperator if the workflow has moved on
-        since then.
+        The event may arrive late, because an older version of the application skipped it. In that case, raise
+        NeedsOperator if the instance has already run a later step.
         """
         step = self._next_step(head, trigger)
         is_late = event is not None and event.is_late and _has_passed(head, trigger, event.recorded.time_ms)
@@ -375,8 +375,8 @@ class ProcessSteps:
             step = structs.replace(step, command_order=order_of(process.commands))
         if not is_new and process.commands and step.trigger.partition < 0:
             self._warn(id, "continues a step of an earlier Moldau release: any renamed command will be sent again")
-        # Store the unfinished step before sending commands or scheduling timeouts. A timeout that is due at once would
-        # otherwise fire before the step that set it exists.
+        # Store the unfinished step before sending commands or scheduling timeouts. A timeout that is due at once could
+        # otherwise fire before its step is stored.
         if is_new and (process.commands or _timeouts(process, step, cause)[1]):
             step = structs.replace(step, command_names=keys.names)
             version = await self.records.append(id, step, version)
@@ -432,9 +432,9 @@ class ProcessSteps:
             if isinstance(outcome, Exception):
                 if not self.rules.handles(sent, outcome):
                     raise outcome
-                # Store the rejection in the workflow's stream before marking the command as handled. Another host could
-                # see that the command was handled, and wrongly assume that it succeeded. But that host cannot store its
-                # result, because this append has changed the stream's version.
+                # Store the rejection in the workflow's stream before marking the command as handled. Another host that
+                # runs this step could mistake the handled command for a success. This append changes the stream's
+                # version, so that host gets a conflict when it tries to store its wrong result.
                 reason = (type(outcome).__name__, "" if self.sender.is_private else printable(str(outcome)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self.records.append(process.id, step, version)
@@ -493,7 +493,7 @@ class ProcessSteps:
                     await self._trigger(process, earlier, None, subjects)
                 except Exception:
                     source = earlier.trigger.timeout or f"{earlier.trigger.stream}@{earlier.trigger.version}"
-                    self._warn(id, f"cannot rebuild its state: repeating the step for {source} raised the next error")
+                    self._warn(id, f"cannot rebuild its state: repeating the step for {source} failed (error below)")
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):

@@ -6,8 +6,8 @@ A large state is usually stored as a patch against the previous state. When the 
 of the state, a full copy is stored again. Storage therefore grows with the size of the changes, and a load reads only a
 few times the state's size.
 
-A state may depend on the personal data of several people, called subjects. It is encrypted with the keys of all of
-them.
+A state may depend on the personal data of several people, called subjects. Such a state is encrypted with every
+subject's key.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ class StateText(NamedTuple):
 def carried(step: Step, version: int) -> Step:
     """Copy a workflow's step record, as the basis for its next record. The state stays the same.
 
-    A patch or a large state is not copied. Instead of a large state, the copy gets a reference to the original record:
-    its field `base` is set to `version`.
+    The copy omits the patch. A large state is omitted too, and the copy refers to the original record instead: its
+    field `base` is set to `version`.
     """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)

@@ -4,8 +4,8 @@ In JSON, bytes and fixed values are Latin-1 text, as in Avro's own JSON encoding
 as an ISO date. NaN and the infinities are strings. A union's value is written directly if all branches have different
 JSON types, and as {"branch": value} otherwise.
 
-fastavro is not used, because payloads are untrusted. Deeply nested records crash it, and a huge count of empty items
-exhausts its memory.
+fastavro is not used, because payloads are untrusted. Deeply nested records crash fastavro, and a huge count of empty
+items exhausts its memory.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 Any stored number can be shown as text, because years may have more than four digits, as in ISO 8601's "+12345-01-01".
 
-When text is invalid, the ValueError's message describes the expected value. The codec puts "expected" in front of it.
+When text is invalid, the ValueError's message describes the expected value. The codec puts "expected" in front of that
+message.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Checks whether a reader's JSON Schema allows every value that a writer's schema allows.
 
 The writer's schema is flattened into *leaves*: schemas without `$ref` and `allOf` that all apply to the same value.
-Each alternative of `anyOf`, `oneOf` or `if` gives its own set of leaves. Every constraint of the reader must follow
-from each set, and what cannot be proved counts as incompatible.
+Each alternative of `anyOf`, `oneOf` or `if` gives its own set of leaves. Each set must imply all of the reader's
+constraints. If that cannot be proved, the schemas count as incompatible.
 
 As in Confluent's registry, there are two exceptions. First, a new required property is accepted if it has a default.
 Second, the branches of a `oneOf` are assumed not to overlap. But if Moldau can prove that the data matches several
@@ -62,8 +62,8 @@ class _JsonSchemaComparison:
         self._found: dict[tuple[int, frozenset[int]], list[SchemaDifference]] = {}
         self._cost = 0
         self._sameness = SchemaEquivalence()
-        # Caches the schemas that the comparison builds. Comparison results are cached by a schema's id(), so a schema
-        # that was built again would not find its results.
+        # Keeps the schemas that the comparison builds, for reuse. Results are cached by a schema's id(), so building an
+        # equal schema again would miss that cache.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
         self._marks: dict[int, tuple[Discriminators, Discriminators]] = {}
 
@@ -327,9 +327,8 @@ class _ReaderConstraints:
     def _has_same(self, key: str) -> bool:
         """Return whether the writer satisfies the reader's keyword `key`, or another check covers it."""
         if key == "unevaluatedItems":
-            # In the simple case, `unevaluatedItems` describes only the items after the listed items. `_items` checks
-            # that case. In other cases, the keyword's meaning depends on the whole schema. That schema has changed, so
-            # report a difference.
+            # If `unevaluatedItems` just describes the items after the positional items, `_items` checks it. Otherwise
+            # its meaning depends on the whole schema, and the two schemas are not equal, so report a difference.
             return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
@@ -414,8 +413,8 @@ class _ReaderConstraints:
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Return whether another branch of a `oneOf` overlaps the branch at index `fitting`.
 
-        Another branch overlaps if all its values also match the branch `fitting`. A match for one type is enough, for
-        example if all its strings match. Such values match two branches, which `oneOf` forbids.
+        Another branch overlaps if all its values of some type, for example all its strings, also match the branch
+        `fitting`. Such values match two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
         _, accepted = comparison.discriminators_of(reader)

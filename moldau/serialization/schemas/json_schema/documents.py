@@ -114,8 +114,8 @@ def _validator_class(contents: Any) -> Any:
 def _named(others: dict[str, Any], resource: Callable[[Any], Resource[Any]], uri: str) -> Resource[Any]:
     """Return the referenced schema whose name matches the end of `uri`, or raise NoSuchResource.
 
-    An exact match is not enough, because a subschema may have its own base URI. `uri` is then that base URI followed by
-    the name.
+    Only the end is compared, because a subschema may have its own base URI. `uri` is then that base URI followed by the
+    name.
     """
     for name, contents in others.items():
         if uri == name or uri.endswith("/" + name.lstrip("/")):

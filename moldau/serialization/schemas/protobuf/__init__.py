@@ -56,8 +56,8 @@ class ProtobufSchema:
             chosen or (Counting.TEXT if is_ambiguous and text_.startswith(TEXT_MARK) else Counting.DESCRIPTOR),
             is_certain=self._has_entries or chosen is not None,
         )
-        # TEXT_MARK is a prefix of the schema text that says how message indexes are counted. Do not add it to a text
-        # that a registry has already stored without it, because existing records would then be read differently.
+        # TEXT_MARK is a prefix of the schema text that says how message indexes are counted. Do not add the mark to a
+        # text that a registry has already stored unmarked, because existing records would then be read differently.
         self._mark = TEXT_MARK if is_ambiguous and not self._is_printed(text_) else ""
         self.text = self._printed() if is_affected else self._plain
 

@@ -9,12 +9,13 @@ With `descriptor` counting, `Paid` is [0, 1]. Confluent's Python serializer coun
 registers a generated class. With `text` counting, `Paid` is [0, 0]. Java counts this way with `use.latest.version`,
 `use.schema.id` or `normalize.schemas`.
 
-A schema that was registered as source text is stored with `TEXT_MARK`, and uses `text` counting. All others use
-`descriptor` counting, because Moldau has already written their records that way. The environment variable
+A schema that was registered as source text is stored with `TEXT_MARK`, and uses `text` counting. All other schemas use
+`descriptor` counting, because Moldau has already written records for them that way. The environment variable
 `MOLDAU_PROTOBUF_INDEXES` overrides this for schemas with `map<>`.
 
-The two ways of counting may lead to two different messages. A reader then picks the message that has all fields of the
-record. If both or neither do, the reader uses the schema's way of counting and logs a warning.
+A record's indexes may therefore refer to two different message types. A reader then picks the type that declares all of
+the record's fields. If both types fit, or neither fits, the reader uses the schema's way of counting and logs a
+warning.
 """
 
 from __future__ import annotations
