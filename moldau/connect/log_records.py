@@ -1,6 +1,6 @@
 """Recognizes log records: the values produced by log parsers.
 
-Sinks do not reject a log record because the target lacks one of its fields. Parsers can gain fields in any release, and
+A sink accepts a log record even if the target lacks some of its fields. Parsers can gain fields in any release, and
 users can name their own, so no target can know them all. A field that cannot be stored is left out, with a warning and
 a counter.
 

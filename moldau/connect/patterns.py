@@ -138,8 +138,8 @@ class Pattern:
 def _compiled(source: str, flags: int) -> tuple[re.Pattern[str], int, int]:
     """Compile a user's pattern with `re`, after translating the syntax that `re` lacks.
 
-    Return the pattern and two text lengths, one for `match` and one for `search`. Texts up to that length need no time
-    limit.
+    Return the pattern and two text lengths, one for `match` and one for `search`. Each is the length of the longest
+    text that the method can handle without a time limit.
     """
     source = _CLASS_WITH_POSIX.sub(_without_posix_classes, source)
     source = _TOKEN.sub(lambda token: "(?P<" if token[0] == "(?<" else token[0], source)

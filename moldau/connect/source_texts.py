@@ -31,8 +31,8 @@ class InexactRow(list[Any]):
 def header_form(value: Any) -> Any:
     """Return the form in which the `moldau.texts` header stores a record's value.
 
-    The form must be the same with every converter, but converters encode dates and array elements in different ways. A
-    date is therefore stored as ISO text, and an array as its length.
+    The result must not depend on the converter, although converters encode dates and array elements in different ways.
+    A date is therefore stored as ISO text, and an array as its length.
     """
     if isinstance(value, list):
         return len(value)

@@ -204,8 +204,8 @@ def _fits(header: _Row, row: _Row) -> bool:
 def _row_width(header: _Row, rows: Sequence[_Row]) -> int:
     """Return the number of cells in a data row. A trailing delimiter can make it differ from the header's width.
 
-    An extra empty cell counts as a trailing delimiter only if several rows have it. In a single row, it may come from
-    an unquoted delimiter inside a value.
+    An extra empty cell counts as a trailing delimiter only if several rows have it. If only one row has it, it may come
+    from an unquoted delimiter inside a value.
     """
     widths = {len(row.cells) if _fits(header, row) else 0 for row in rows}
     is_agreed = len(widths) == 1 and 0 not in widths and (len(rows) > 1 or not header.cells[-1])

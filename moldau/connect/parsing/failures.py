@@ -1,7 +1,7 @@
 """Increases a log record's severity to `error` if the record shows a failure.
 
-A crash or an HTTP status from 500 to 599 counts as a failure at any log level. A Python traceback that is not a crash
-counts only if the level is `info` or missing. Any other exception counts only if the level is missing.
+A crash or an HTTP status from 500 to 599 counts as a failure at any log level. A Python traceback from a program that
+did not crash counts only if the level is `info` or missing. Any other exception counts only if the level is missing.
 
 The patterns for whole lines begin with a line feed, because searching for a literal is much faster than searching for
 `^`.

@@ -46,8 +46,8 @@ def is_logfmt(line: str) -> bool:
 def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
     """Parse a logfmt line, or return None if it does not begin with a pair.
 
-    Words that are not part of a pair extend an unquoted message before them, as in `msg=disk is full`. Any other such
-    words go into the field `rest`, provided that the line has a message field.
+    An unquoted message may have several words, as in `msg=disk is full`. Other words outside a pair go into the field
+    `rest`, but only if the line has a message field.
     """
     if not is_logfmt(line):
         return None

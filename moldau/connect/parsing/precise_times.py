@@ -1,7 +1,7 @@
 """Recovers the sub-millisecond digits of a log record's time.
 
-Parsers keep the original time field if it is finer than milliseconds. That text may have any format and no zone, so it
-supplies only the extra digits. The record's `timestamp` supplies the instant.
+Parsers keep the original time field if it is finer than milliseconds. That field may have any format and may lack a
+time zone, so it supplies only the extra digits. The record's `timestamp` supplies the instant.
 """
 
 from __future__ import annotations

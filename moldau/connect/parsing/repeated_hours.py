@@ -2,7 +2,9 @@
 
 The first matching rule decides which occurrence a log line means:
 
-1. If a container runtime or a similar wrapper has added a time in one of the two hours, that hour is used.
+1. A wrapper, such as a container runtime, may have added its own timestamp to the line. If that timestamp is within
+   five minutes of the second occurrence, the second is used. If it is within five minutes of the first, or between the
+   two, the first is used.
 2. If the second occurrence is more than five minutes in the future, the first is used.
 3. If the second occurrence is within a minute of now, and the line is not part of a backlog, the second is used.
 4. The first is used until the times from the same file or sender jump back by more than five minutes.

@@ -192,8 +192,8 @@ class TimestampParser:
 def _in_zone(moment: datetime, zone: str) -> datetime:
     """Return `moment` with its time zone set from a region name, an abbreviation or an offset.
 
-    An ambiguous abbreviation such as CST is accepted only if the existing zone of `moment` uses it. Otherwise, raise
-    ValueError.
+    An ambiguous abbreviation such as CST is accepted only if `moment` is already in a zone with that abbreviation.
+    Otherwise, raise ValueError.
     """
     if "/" in zone:
         return moment.replace(tzinfo=ZoneInfo(zone))

@@ -1,4 +1,4 @@
-"""Stores the topics that each connector has used in a file, for a worker without a cluster.
+"""Keeps a file that lists the topics used by each connector. Only a worker without a cluster needs it.
 
     {"version": 1, "topics": {NAME: [TOPIC, ...]}}
 

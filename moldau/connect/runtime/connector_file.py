@@ -1,4 +1,4 @@
-"""Stores the connectors that were created over REST in a file, for a worker without a cluster.
+"""Keeps a file with the connectors that were created over REST. Only a worker without a cluster needs it.
 
     {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED", "passwords": []}}}
 
@@ -6,7 +6,7 @@ Before a change takes effect, a new file is written, synced and renamed. Only th
 settings can be literal secrets. Two workers cannot share a file, so a worker locks PATH.lock while it uses the file.
 
 The default file is optional, because many workers run on a read-only file system. If that file cannot be written, a
-change still takes effect, with a warning. The next successful write saves it.
+change still takes effect, with a warning. The next successful write saves the change.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class ConnectorFile:
     def set(self, name: str, connector: KeptConnector | None) -> None:
         """Store a connector, or remove it if `connector` is None.
 
-        If the write fails, log a warning if the file is optional, and otherwise raise StorageUnavailable.
+        Raise StorageUnavailable if the write fails. For an optional file, only log a warning.
         """
         changes = {**self._unwritten, name: connector}
         try:

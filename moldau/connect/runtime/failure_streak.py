@@ -1,8 +1,8 @@
 """Tracks a task's consecutive failures. Decides when the task has recovered, and when to reset its restart delay.
 
 A task has recovered when it commits past the record that failed. If that record is unknown, committing any record is
-enough, but after a permanent failure such a commit does not reset the delay. A task has also recovered after running
-for `moldau.restart.reset.ms`.
+enough. Such a commit does not reset the delay if the failure was permanent, that is, one that a user must fix. A task
+has also recovered after running for `moldau.restart.reset.ms`.
 """
 
 from __future__ import annotations

@@ -56,8 +56,7 @@ class HeldTopics:
 
         If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause.
 
-        Return whether the next run can get further. The result is False if `topics` is empty. It is also False if there
-        are several topics and all were already suspected.
+        Return whether a restart of the task can help, which is the case if a topic was paused or is newly suspected.
         """
         is_new = not topics <= self.suspects
         self.suspects |= topics

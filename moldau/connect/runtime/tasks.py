@@ -5,8 +5,8 @@
                      v  | after a backoff, or on a restart request
                    FAILED
 
-A task that is stopped first commits everything that it has read. With `--once`, a task gives up after five failed
-attempts, or after a failure that retrying cannot fix.
+When a task is asked to stop, it first commits everything that it has read. With `--once`, a task gives up after five
+failed attempts, or after a failure that retrying cannot fix.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Manages the connectors, and their tasks, that run in this process and are not distributed over a cluster.
+"""Manages local connectors and their tasks. They run in this process, and are not distributed over a cluster.
 
 Connectors from configuration files last as long as the process. They run on this worker even if it is in a cluster.
 Connectors from the REST API are stored in a `ConnectorFile`. In a cluster, `moldau.connect.cluster` stores them

@@ -6,13 +6,14 @@
 A commit has three steps, each of which can be repeated:
 
 1. Upload the files under `staged/`.
-2. Replace the commit record if it is unchanged. The new record has the offset and the files' final keys.
+2. Replace the commit record, unless another task has changed it. The new record has the offset and the files' final
+   keys.
 3. Copy each file to its final key, and then delete the staged files.
 
-A task that gets the partition first increments the epoch in the commit record. This makes step 2 fail for the previous
-task. The new task then repeats step 3 for the files in the commit record, and deletes the other staged files of earlier
-epochs. Uncommitted files are never visible, so a Kafka record that is read again does not have to go to the same file
-as before.
+When a task gets the partition, it begins by incrementing the epoch in the commit record. This makes step 2 fail for the
+previous task. The new task then repeats step 3 for the files in the commit record, and deletes the other staged files
+of earlier epochs. Uncommitted files are never visible, so a Kafka record that is read again does not have to go to the
+same file as before.
 
 The store must have read-after-write consistency. If it lacks conditional writes, a task first checks the commit record
 and then writes it. A task that freezes between these two requests can still commit after it has lost the partition.
@@ -112,8 +113,8 @@ class PartitionCommits:
     def claim(self, topic_id: str | None, check_restart: Callable[[int], None] = lambda _: None) -> None:
         """Take over the partition: fence other tasks, and complete their last commit.
 
-        If the topic was created again, `check_restart` is called with the old topic's offset, and may raise. It is not
-        called if a user has set the offset.
+        If the topic was created again, `check_restart` is called with the old topic's offset, and may raise. The call
+        is skipped if a user has set the offset.
         """
         stored = self._bucket.get(self._key)
         self.record = record = CommitRecord(_VERSION) if stored is None else self._decoded(stored.content)
@@ -149,8 +150,8 @@ class PartitionCommits:
     def last_record(self) -> LastRecord | None:
         """The last committed record, or None if nothing is known about it.
 
-        The fingerprint and epoch are stored only for the last record of a batch. If the commit ended before that
-        record, the result has an empty fingerprint and that record's epoch.
+        The fingerprint and epoch are stored only for the last record of a batch. If the commit ended in the middle of a
+        batch, the result has the stored epoch but an empty fingerprint.
         """
         last, offset = self.record.last_record, (self.record.offset or 0) - 1
         if last is None or last[0] < offset:

@@ -51,8 +51,7 @@ class Parquet(FileFormat):
         self._warns_of_valueless = settings.parquet_empty_fields is None
         self._mappers = SchemaCache(_Values(scrubs=None, replaces_nulls=False).mapper)
         self._arrow_types = SchemaCache(_arrow_type)
-        # Supplies the type of a field that has only nulls in the current file. Holds each topic's field types from
-        # earlier files.
+        # Each topic's field types from earlier files. They are used for fields that are all null in the current file.
         self._known: dict[str, ColumnType] = {}
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:

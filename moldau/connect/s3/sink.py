@@ -198,8 +198,8 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         """Release the partitions, and try to store their buffered records first.
 
-        After a task has failed, records can still be in the buffers. Normally these records would be read again. But
-        the buffers hold the only copy if the topic was deleted.
+        After a task has failed, records can still be in the buffers. The next task could normally read these records
+        again. But if the topic was deleted, the buffers hold the only copy.
         """
         for writer in [self._writers.pop(place) for place in partitions if place in self._writers]:
             if self._is_healthy:  # Store nothing if an earlier request or `put` failed partway.

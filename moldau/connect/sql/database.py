@@ -135,7 +135,7 @@ Column = sa.ColumnElement[Any]
 
 
 def unseen_writers() -> frozenset[str]:
-    """Return made-up ids of running transactions. They are used if a database does not show the real ids.
+    """Return made-up transaction ids, for a database that does not show its running transactions.
 
     Each second gets an id, which is listed for `_UNSEEN_WRITERS_S` seconds. A caller that waits for these
     "transactions" to end therefore simply waits that long.
@@ -473,7 +473,7 @@ class Database(ABC):
 
         `offsets_s` has the server's UTC offsets an hour ago, now, and in an hour. They differ around the end of
         daylight saving time. Recent rows may then still use the old offset. Also, one local hour is repeated. Rows with
-        a time in that hour must not be read until the repetition.
+        a time in that hour must not be read until the hour occurs for the second time.
         """
         written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
         if not written:

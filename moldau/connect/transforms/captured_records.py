@@ -5,8 +5,8 @@ snapshot header therefore lists the forms in which deletes arrive: as events, as
 drop one of these forms, that form is removed from the list. If no form is left, the header says `kept`, and the sink
 keeps the rows.
 
-Each step declares what it does to deletes. It is not tested with an artificial delete, because user code may have side
-effects, and a filter may pass one delete and drop the next.
+Each transform declares what it does to deletes. Testing a transform with an artificial delete would not work: user code
+may have side effects, and a filter may pass one delete and drop the next.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Chooses the topic that stores a source's offsets.
 
-If `offset.storage.topic` is not set, a worker uses `connect-offsets` if it has access, and otherwise `GROUP-offsets`. A
-team therefore needs no permissions on a topic that other teams use.
+The default for `offset.storage.topic` is `connect-offsets`. A worker without access to that topic uses `GROUP-offsets`.
+A team therefore needs no permissions on a topic that other teams use.
 """
 
 from __future__ import annotations

@@ -58,8 +58,8 @@ def _repair_source(
 ) -> str:
     """Repair a source after a data loss, by storing its offsets again. Return what the source will do next.
 
-    The offsets are rewound, or stay unchanged in the mode `accept-loss`. Their new records have the current leader
-    epoch, which tells the next start that the repair was done.
+    The offsets are rewound, or stay unchanged in the mode `accept-loss`. Either way, they are written to the offsets
+    topic in the current leader epoch. At its next start, the source sees from this epoch that it was repaired.
     """
     topic, stored = offsets_topic(connection, settings, config.instance), SourceOffsetStore(config.instance)
     if Admin(connection).has_topic(topic):
@@ -83,7 +83,7 @@ def _repair_source(
 
 
 def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: Connection, mode: RepairMode) -> str:
-    """Rewind the offsets that a sink stores in its target, to the point at which its topics lost records."""
+    """Repair a sink whose topics have lost records, by rewinding its offsets. Return what the sink will do next."""
     assert isinstance(config.common, SinkSettings)
     cluster, is_read = Admin(connection), config.common.topic_filter()
     topics = [topic for topic in cluster.topics() if is_read(topic.name)]
@@ -97,7 +97,10 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     sink.start()
     if mode == "rebuild":
         if not routes.is_exact:
-            raise ConfigError("the transforms may choose other tables; empty them yourself, and reset the offsets")
+            raise ConfigError(
+                "cannot tell which tables to rebuild, because the transforms may choose other tables for some "
+                "records. Empty the sink's tables yourself, and reset its offsets"
+            )
         earliest = cluster.required_offsets(places, latest=False)
         return _rebuild(sink, cluster, {place: earliest[place] for place in places})
     read_committed = {**connection.settings, **config.client}.get("isolation.level") != "read_uncommitted"
@@ -107,13 +110,15 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     offsets = history.restart_offsets(lost)
     if mode != "accept-loss" and sink.needs_rebuild():
         raise ConfigError(
-            f"the rows of lost records would make the tables of {config.name} wrong. Add --rebuild to empty the tables "
-            "and write them again, or --accept-loss to keep these rows"
+            f"{config.name} has written rows for records that are now lost. The rows are keyed by offset, so new "
+            "records would collide with them. Add --rebuild to empty the tables and write them again, or "
+            "--accept-loss to keep these rows"
         )
     if mode != "accept-loss" and (unknown := {place: at for place, at in offsets.items() if at == lost[place]}):
         raise ConfigError(
-            f"nothing shows where the loss before {listed_offsets(unknown)} began. Set the offsets with `moldau "
-            "connector offsets`, or add --accept-loss to skip any new records before them"
+            "records were lost, but nothing shows where the loss began. The sink would continue "
+            f"{listed_offsets(unknown)}, and skip any new records with lower offsets. Choose other offsets with "
+            "`moldau connector offsets`, or add --accept-loss to continue anyway"
         )
     ends = cluster.required_offsets(list(lost), latest=True)
     offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
@@ -128,11 +133,11 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
 
 
 def _rebuild(sink: FingerprintingSink, cluster: Admin, earliest: Offsets) -> str:
-    """Empty a sink's tables and move it to the earliest offsets. Raise ConfigError if records have expired."""
+    """Empty a sink's tables and rewind the sink to `earliest`. Raise ConfigError if records have expired."""
     for topic in sorted({place.topic for place, offset in earliest.items() if offset}):
         if ("cleanup.policy", "compact") not in ((entry.name, entry.value) for entry in cluster.topic_configs(topic)):
             raise ConfigError(
-                f"the oldest records of {topic} are deleted, so a rebuild would lose their rows. Use --accept-loss "
-                "instead, after you have moved the rows of lost records out of the table"
+                f"the oldest records of {topic} are deleted, so a rebuild would lose their rows. Instead, remove "
+                "the rows of the lost records from the table yourself, and repeat the repair with --accept-loss"
             )
     return f"has emptied {', '.join(sink.rebuild(earliest)) or 'no table'}, and writes its topics again"

@@ -1,8 +1,8 @@
 """Restores the types of change data capture records after a sink's transforms have run.
 
 This is needed for transforms that run user code or expressions. They expect the plain values from the topic, such as a
-number for a time, so they receive the record without types. Afterwards, only the fields that they left unchanged get
-their types, and only these fields are in the schema.
+number for a time, so they receive the record without types. Afterwards, types are restored only for the fields that the
+transforms left unchanged. The schema lists only these fields.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ The sink stores the leader epoch and a fingerprint of its last record. `position
 a partition is assigned, and after a lost connection. If they differ, the sink fails at every start until it is
 repaired.
 
-Version 0.4 and earlier stored no epoch. If no fingerprint can be compared either, the sink continues if the log reaches
-its stored offset. It warns if its consumer group's offset is lower than the stored offset. That is not an error,
-because it happens after a crash as well as after a restore.
+Version 0.4 and earlier stored no epoch. With neither an epoch nor a usable fingerprint, the sink only requires that the
+log reaches the stored offset. It also warns if its consumer group's offset is lower than the stored offset. That can
+mean a restore, but it is not an error because a crash has the same effect.
 """
 
 from __future__ import annotations
@@ -101,8 +101,8 @@ class SinkHistoryCheck:
     def check_new_target(self, sink: FingerprintingSink, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
         """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
 
-        The target may be new, and lack the earlier records. Even so, the sink does not start over. A target also has no
-        offsets when the sink has taken over from Kafka Connect.
+        The target may be new, and lack the earlier records. The sink still continues at the group's offsets, because it
+        may instead have replaced a Kafka Connect sink, which stored no offsets in the target.
         """
         with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
             if any(map(Admin(self._connection).committed(self._group).get, places)):
@@ -191,12 +191,13 @@ class SinkHistoryCheck:
     def restart_offsets(self, lost: Offsets) -> dict[TopicPartition, int]:
         """Return the offset at which to resume each partition in `lost`, so that no new record is skipped.
 
-        A restore or a promotion raises the leader epoch by a large step. After such a step, the result is exactly the
-        first lost offset. Without one, lost and new records may have the same epoch, so the result is capped at the
-        consumer group's offset. If nothing shows where the loss began, the offset is returned unchanged.
+        A restore or a promotion raises the leader epoch by a large step. The epochs then show the first lost offset,
+        which is returned. If the epoch made no such step, lost and new records may have the same epoch, so the result
+        is capped at the consumer group's offset. If neither the epochs nor the group give an earlier offset, the offset
+        in `lost` is returned unchanged.
         """
-        # Detect a large step in the leader epoch, by asking where an epoch halfway up such a step ends. The leader can
-        # answer that only if it has reached that epoch.
+        # To detect the large step, add half a step to the last record's epoch, and ask the leader for that epoch's end
+        # offset. The leader has an answer only if it has reached that epoch.
         probes: dict[PartitionKey, ReaderPosition] = {
             place: ReaderPosition(lost[place], epoch=last.epoch + HISTORY_GAP // 2)
             for place, last in self._last_read.items()

@@ -1,7 +1,8 @@
 """Chooses how many records a sink task reads at once.
 
-A transaction takes several round trips, during which the database stores nothing, so a fast SQL sink gains from larger
-batches. A slow sink gains nothing, and could exceed `max.poll.interval.ms`. Large records also slow a batch down.
+A transaction takes several round trips, during which the database stores nothing. A fast SQL sink therefore gains from
+larger batches. A slow sink gains nothing, and could exceed `max.poll.interval.ms`. Large records also slow a batch
+down.
 """
 
 from __future__ import annotations

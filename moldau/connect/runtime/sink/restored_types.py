@@ -1,7 +1,7 @@
 """Restores the types and exact values of change data capture records from their headers, for a SQL sink.
 
-`type_headers.py` writes the headers. They are applied before the transforms run, except as `late_types.py` describes.
-Types that do not match the record are ignored, because a program may have changed its fields.
+`type_headers.py` writes the headers. They are normally applied before the transforms run; `late_types.py` has the
+exceptions. Types that do not match the record are ignored, because a program may have changed its fields.
 
 A key that was read as JSON text is parsed into its fields. It stays text if the sink stores the whole key in one
 column, or wraps it with `HoistField$Key`.
@@ -59,8 +59,7 @@ class RestoredTypes:
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)
         self._key_column = key_fields[0] if is_whole_key else None
         self._restorers = lru_cache(_HEADERS_CACHED)(self._new_restorers)
-        # Used to recognize the tombstones of captured tables, which look like any other tombstone. Holds the topics
-        # that have had change events.
+        # The topics that have had change events. Only its topic shows that a tombstone is from a captured table.
         self._captured_topics: set[str] = set()
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:

@@ -48,8 +48,7 @@ class SinkDelivery:
         self.calls = CallWatch(task)
         self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
         self.unsent: deque[_Batch] = deque()  # batches that wait while the target is unavailable
-        # Records are counted only once they are committed. Until then, each accepted batch's offsets and count wait
-        # here.
+        # The offsets and record count of each accepted batch. Its records are counted only once they are committed.
         self._uncounted: list[tuple[Offsets, _Count]] = []
         self._count = _Count()  # the record count of the batch in flight
         self._sink = sink

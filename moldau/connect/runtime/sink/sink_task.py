@@ -166,8 +166,8 @@ class SinkTask:
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._remote_wait = RemoteWait(logged_in, task)
-        # Used to tell a deleted topic from a topic that never existed. Holds each assigned topic until it is reported
-        # missing.
+        # The topics that were assigned and have not been reported missing since. This set distinguishes a deleted topic
+        # from one that never existed.
         self._found_topics: set[str] = set()
         self._outage = RegistryOutage(task, worker)
         # Messages that were read but must wait, because the schema registry is down or another topic is being written
@@ -554,7 +554,7 @@ class SinkTask:
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:
             # A connection failed during this batch, so the cluster may have been restored from a backup. Read the batch
-            # again.
+            # again, so that it cannot mix records from before and after the restore.
             for place, message in last_messages(messages[::-1]).items():
                 if place in self._assigned and (offset := message.offset()) is not None and offset >= 0:
                     self._consumer.seek(KafkaPartition(*place, offset))
@@ -606,8 +606,8 @@ class SinkTask:
         self._task.topics.update(place.topic for place in after)
         self._deleted.check(self._consumer, messages, after)
         self._remote_wait.note_activity(after)
-        # Compare with the end offsets from the assignment. Otherwise --once would never end if a producer is faster
-        # than the sink.
+        # Use the end offsets from the time of the assignment. With current end offsets, --once would never end if a
+        # producer is faster than the sink.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
         if self._views:
             self._views.before_batch({place.topic for place in after})

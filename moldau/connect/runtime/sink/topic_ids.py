@@ -36,8 +36,8 @@ def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: 
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        # Skip the check, because sinks need no permission to describe a topic's configs. The sink still warns that the
-        # topic's id has changed.
+        # Skip the check, because the permission to describe a topic's configs is optional for sinks. The sink still
+        # warns that the topic's id has changed.
         return
     if is_restored and offset:
         raise ConnectorTaskFailed(

@@ -1,7 +1,8 @@
 """Divides a connector's work among its tasks, and fences its previous tasks (KIP-618).
 
 A new task fences only its own transactional id. After the work is divided again, an old task with another id could
-still commit the same source partitions. All old tasks are therefore fenced before any new task starts.
+still commit offsets for source partitions that now belong to a new task. All old tasks are therefore fenced before any
+new task starts.
 """
 
 from __future__ import annotations
@@ -77,9 +78,9 @@ def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count
 
     This is done only if exactly-once is enabled.
 
-    The ids are listed from the brokers, so this also works after a worker was killed and restarted with fewer tasks.
-    Brokers before Kafka 3.0 cannot list ids, so the first `count` tasks are fenced instead. May raise Unreachable or
-    KafkaError.
+    The brokers are asked for the tasks' transactional ids, so this also works after a worker was killed and restarted
+    with fewer tasks. Brokers before Kafka 3.0 cannot list ids, so the first `count` tasks are fenced instead. May raise
+    Unreachable or KafkaError.
     """
     if worker.exactly_once != "enabled":
         return

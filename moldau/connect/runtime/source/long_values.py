@@ -6,8 +6,8 @@
 - Only the first piece has the small fields that were parsed from the line. If an id were repeated, the pieces would
   replace each other in a sink. If an amount were repeated, it would be counted several times.
 - A Python transform may return oversized bytes, text or a list. Its input is then split, and the transform is called
-  again for each piece, so that every record can be decoded. If that fails, plain text is split, and any other result is
-  sent whole.
+  again for each piece, so that every record can be decoded. If this attempt fails, the original result is split if it
+  is plain text, and otherwise sent whole.
 """
 
 from __future__ import annotations

@@ -115,8 +115,8 @@ class SourceConversion:
     def direct_converters(self) -> tuple[Converter, Converter] | None:
         """The key and value converters if the source may encode its records itself, otherwise None.
 
-        It may do so if there are no transforms. A source with `gives_same_keys` may also do so if the transforms can
-        work on JSON.
+        Any source may encode its records if there are no transforms. With transforms, the source must set
+        `gives_same_keys`, and the transforms must be able to work on JSON.
         """
         if self.chain and not (self.chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
             return None

@@ -183,8 +183,8 @@ class SourceTask:
     def _positions_for(self, source: SourceConnector) -> Positions:
         """Return the source offsets to start from.
 
-        If an earlier run found these offsets invalid, raise its StoredStop error again. If the source sets
-        `starts_anew_after_stop`, return no offsets instead, so that it starts from scratch.
+        An earlier run may have stopped with StoredStop, because it found the offsets invalid. In that case, raise the
+        error again. A source with `starts_anew_after_stop` gets empty offsets instead, and starts from scratch.
         """
         stop = stored_stop.standing_stop(source, self._stored.positions)
         if stop is None:

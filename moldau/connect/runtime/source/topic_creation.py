@@ -1,8 +1,8 @@
 """Creates a source's missing topics according to the `topic.creation.*` settings (KIP-158).
 
 A topic uses the first group that matches its name, or else the group `default`. A group inherits the partition count
-and replication factor from `default`, but no topic settings. Without any of these settings, topic creation is left to
-the broker.
+and replication factor from `default`, but no topic settings. Without any `topic.creation.*` setting, topic creation is
+left to the broker.
 """
 
 from __future__ import annotations

@@ -52,8 +52,8 @@ class TopicSizeLimit:
     def _described(self, topic: str) -> int:
         """Return the topic's `max.message.bytes`, or the producer's limit if that setting cannot be read.
 
-        The topic may not exist yet, and a source needs no permission to describe its configs. Raise KafkaException if
-        the cluster is unreachable.
+        The topic may not exist yet, or the source may lack the optional permission to describe the topic's configs.
+        Raise KafkaException if the cluster is unreachable.
         """
         try:
             configs = Admin(self._connection).topic_configs(topic)

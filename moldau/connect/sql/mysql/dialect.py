@@ -177,9 +177,9 @@ class MySQL(MySQLWrites):
 
         They cannot be filtered by table, because MySQL does not show which tables a transaction writes to.
 
-        Without the PROCESS privilege, the transactions are invisible, and a warning is logged once. If the table is
-        polled by an incrementing column, return placeholder ids, which make the caller wait a fixed time. Otherwise
-        return no ids. `counting` is the name of that column, or None.
+        Without the PROCESS privilege, the transactions are invisible, and a warning is logged once. The result then
+        depends on `counting`, the name of the table's incrementing column. If it is None, the result is empty.
+        Otherwise the result has made-up ids, which make the caller wait a fixed time.
         """
         del name
         with self.transaction():

@@ -1,7 +1,7 @@
 """Writes rows to MySQL and MariaDB, with many rows in each statement, up to `max_allowed_packet`.
 
 ON DUPLICATE KEY UPDATE reacts to any unique index, so it could overwrite the row of another key. It is used only if the
-key is the table's only unique index. Other tables are upserted row by row.
+table has exactly one unique index, on the sink's key columns. Other tables are upserted row by row.
 
 A table whose engine has no transactions is rejected, because its rows cannot be committed together with the offsets.
 DDL cannot be rolled back, so tables and columns are created before the batch's transaction.

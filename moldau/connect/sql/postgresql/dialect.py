@@ -6,7 +6,7 @@ table and then applied with one statement.
 Small batches use one statement per row, and the statements are sent together. Large batches also use this method if a
 bulk write could give a different result (see `TableTraits`).
 
-Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
+No prepared statement, temporary table or setting outlives its transaction, so connection poolers can be used.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Ends the transaction of a sink task that froze during a write. The next task would otherwise wait forever.
 
 Server timeouts do not help, because the session may be in the middle of a COPY. Instead, a task takes a shared advisory
-lock for each partition in the batch that it writes. These locks block nobody. They only let the successor find the
-transaction.
+lock for each partition in the batch that it writes. These locks block nobody. They only let the next task find the
+frozen transaction and end its session.
 """
 
 from __future__ import annotations

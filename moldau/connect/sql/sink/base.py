@@ -271,7 +271,7 @@ class BaseSqlSink(FingerprintingSink):
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
 
     def prepare_view(self, topic: str) -> None:
-        """Create the missing table for a materialized view without records, if the settings allow that.
+        """Create the target table for a materialized view whose topic is still empty, if the settings allow that.
 
         A failure only logs a warning.
         """

@@ -101,7 +101,7 @@ class BatchWriter:
                 self.gone.write(name, usable, partial(self._write_table, name), is_log=self._is_log(name, usable))
 
     def _without_lost_keys(self, name: TableName, records: list[SinkRecord]) -> list[SinkRecord]:
-        """Filter out the captured records that cannot be copied because they have no key, and count them.
+        """Drop and count the change data capture records that cannot be written because they have no key.
 
         A source table can be without a key temporarily, while its primary key is being replaced. Skipping its records
         is then safe, because the source reads the whole table again once it has the new key.
@@ -174,9 +174,9 @@ class BatchWriter:
 
         An audit table, for example, stores the events themselves.
 
-        With `moldau.envelopes=auto`, the field whitelist decides. Events are stored if it has event fields, such as
-        `op`, and no row fields. Without a whitelist, the table's columns are examined for such event fields. If the
-        table does not exist yet, the result depends on the primary key mode.
+        With `moldau.envelopes=auto`, the field whitelist decides. Events are stored if the whitelist has event fields,
+        such as `op`, and no row fields. Without a whitelist, the table's columns are examined for such event fields. If
+        the table does not exist yet, the result depends on the primary key mode.
         """
         options, value = self._options, record.value
         if options.envelopes != "auto":
@@ -232,8 +232,8 @@ class BatchWriter:
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
         """Remove placeholder fields from a flattened change event. A placeholder stands for an unchanged value.
 
-        The ExtractNewRecordState transform leaves such placeholders in the row. If a record has no Debezium schema,
-        fields are removed only if at least one of them equals the placeholder's text.
+        The ExtractNewRecordState transform leaves such placeholders in the row. A record without a Debezium schema is
+        changed only if one of its values is exactly the placeholder's text.
         """
         value, schema = record.value, record.value_schema
         if not isinstance(value, dict):

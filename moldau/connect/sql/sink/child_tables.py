@@ -1,4 +1,4 @@
-"""Classifies the child tables that change through cascading foreign keys when a target table changes.
+"""Classifies a target table's child tables: those that refer to it with a cascading foreign key.
 
 A child table that is itself a copy of a captured table gets its own change events. Any other child table relies on the
 cascades to stay consistent.
@@ -78,7 +78,7 @@ class ChildTables:
 
     def _may_have_rows(self, name: TableName) -> bool:
         """Return True if the table has rows or cannot be read."""
-        # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+        # Reading `connection` waits for pending statements. Do it outside the `try`, so that their errors are raised.
         connection = self._db.connection
         try:
             with connection.begin_nested():

@@ -39,8 +39,8 @@ class ExactRow(NamedTuple):
 def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChange) -> ExactRow:
     """Return the change's fields, with approximated values replaced by the exact ones from the header.
 
-    A field is not replaced if it is part of the key, or if its column cannot hold the exact value. It is also kept if a
-    transform or a stream program has changed it since it was captured.
+    A field is not replaced if it is part of the key, or if its column cannot hold the exact value. Nor is it replaced
+    if a transform or a stream program has changed it since it was captured.
     """
     fields, schemas, unfit = change.fields or {}, {}, {}
     for field, (nearest, text) in find_texts(record.headers).items():

@@ -1,11 +1,11 @@
 """Carries a row's large values across a change of its key.
 
 PostgreSQL does not log a large (TOAST) value that an UPDATE left unchanged. If the UPDATE changed the key, Debezium
-sends a delete event and a create event, and neither has the value. It exists only in the target row that is about to be
-deleted.
+sends a delete event and a create event, and neither has the value. The value exists only in the target row that is
+about to be deleted.
 
-The two events may be in different batches or partitions. The sink therefore saves the values in this table when it
-applies the delete event, and retrieves them for the create event:
+The two events may be in different batches or partitions. The sink therefore saves the values when it applies the delete
+event, and retrieves them for the create event. They are saved in a table of their own:
 
     moldau_connect_key_changes   id | content
 

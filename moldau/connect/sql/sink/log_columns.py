@@ -66,8 +66,8 @@ class LogColumns:
     ) -> Collection[str]:
         """Return the fields that must have a column, and try to add columns for the optional ones.
 
-        A field can be optional only if it occurs in log records alone. Key fields are never optional. `types_of` takes
-        field names and returns their column types.
+        A field is always required if it is a key field, or if it occurs in a record that is not a log record.
+        `types_of` takes field names and returns their column types.
         """
         table = self._tables.get(name)
         missing = _without_column(table, fields)

@@ -9,7 +9,7 @@ noticing therefore cannot write duplicates.
 no such column.
 
 `last_record` identifies the record before `next_offset`, as `OFFSET:FINGERPRINT` or `OFFSET:lost`. It is ignored unless
-OFFSET is `next_offset - 1`, because earlier releases advance `next_offset` without updating it.
+OFFSET is `next_offset - 1`, because earlier releases advance `next_offset` without updating `last_record`.
 `last_epoch` has that record's leader epoch, as `OFFSET:EPOCH`, and follows the same rule.
 
 Rows whose topic begins with `moldau:` hold other state. No real topic can have such a name.
@@ -161,7 +161,7 @@ class SinkOffsetsTable:
     def note_age(self, *, is_new: bool) -> None:
         """Store whether the connector is new or was upgraded from an earlier release. An existing entry is kept.
 
-        This cannot be worked out later, because it depends on whether the connector had offsets at its first start.
+        A connector is new if it had no offsets at its first start. That must be stored, because it has offsets later.
         """
         if not self._is_age_noted:
             # Another task may have inserted the row already.

@@ -6,8 +6,8 @@ that delete must not cascade.
 
 There are three exceptions:
 
-- Deletes from MySQL still cascade, because MySQL's binlog omits the rows that a cascade deletes. This is not needed
-  if the source connector takes a new snapshot of the child tables.
+- Deletes from MySQL still cascade, because MySQL's binlog omits the rows that a cascade deletes. The sink can avoid
+  this cascade if the source connector takes a new snapshot of the child tables.
 - Cascades still run for child tables that are not copies of captured tables.
 - By default, a PostgreSQL table with triggers keeps its foreign keys, because turning them off also turns off the
   triggers.
@@ -74,7 +74,7 @@ class ReplicaMode:
     def runs(self, table: SqlTable, records: Sequence[SinkRecord]) -> Iterator[slice]:
         """Yield consecutive slices of the records, turning foreign keys off or on as each slice needs.
 
-        Raise UnusableTable if a key change would cascade, because the user may not turn off foreign keys.
+        Raise UnusableTable if a key change must not cascade, but the database user cannot turn off foreign keys.
         """
         traits = table.traits
         if not (self._applies(table) and traits.cascades and self._setting == "auto"):
@@ -147,10 +147,11 @@ class ReplicaMode:
     def _may_switch(self, table: SqlTable) -> bool:
         """Return whether the database user may turn off foreign keys. The first call finds out by trying.
 
-        Without the privilege, warn, or raise UnusableTable if the mode is `always`.
+        A missing privilege raises UnusableTable with `moldau.replica.mode=always`, and otherwise logs a warning.
         """
         if not self._has_switched and self.missing_grant is None:
-            # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+            # Reading `connection` waits for pending statements. Do it outside the `try`, so that their errors are
+            # raised.
             connection = self._db.connection
             try:
                 with connection.begin_nested():

@@ -68,11 +68,11 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
 def with_json_texts(
     options: SinkOptions, database: Database, table: SqlTable, record: SinkRecord, change: RowChange
 ) -> RowChange:
-    """Return the change with the plain strings for JSON columns encoded as JSON, that is, in quotes.
+    """Put JSON quotes around the plain strings that go into JSON columns, and return the updated change.
 
-    The record's header `moldau.json.strings` lists the fields to encode. A materialized view may also have a list of
-    JSON values. An array in that list is encoded too, because the database would otherwise read it as another dimension
-    of the array column.
+    The record's header `moldau.json.strings` lists the fields to encode. A materialized view may also have a column of
+    the type `JSON[]`. An element that is itself a JSON array is encoded too, because the database would otherwise read
+    it as another dimension of the array column.
 
     Raise ValueError if that header is invalid.
     """

@@ -252,7 +252,8 @@ class RowWriter:
         These rows are written without that field.
 
         Return False, without writing a row, if the events must be written as normal records. For example, that is the
-        case if the sink has skipped or changed the first event, because it may have to do the same with the others.
+        case if the sink has skipped or changed the first event, because the other events may have to be skipped or
+        changed too.
         """
         options, first, table = self._options, self._last_written, self._tables.get(name)
         if first is None or first.value is not run.first.value["after"] or first.key is not run.first.key:
@@ -322,7 +323,7 @@ class RowWriter:
         return self._has_row(table, fields)
 
     def differs(self, name: TableName, record: SinkRecord) -> bool:
-        """Return whether the row with the captured record's key is known to have different values."""
+        """Return whether the table has a row with the record's key, but with other values than the record."""
         table, (fields, key) = self._tables.get(name), change_of(self._options, record)
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
@@ -686,7 +687,7 @@ class RowWriter:
     ) -> Types:
         """Choose column types for new fields from a view's declared types. `infer` chooses the other types."""
         types, is_new = dict(infer(fields)), self._tables.get(name) is None
-        # A new table gets all declared columns, because its first records may be from before an edit added a column.
+        # A new table gets all declared columns, because the first records may predate some of the view's columns.
         fields = [*fields, *declared] if is_new else fields
         # If the sink may not add columns, a field that is always null needs no column.
         if self._options.evolves or is_new:
@@ -696,7 +697,7 @@ class RowWriter:
     def _fill(
         self, schemas: Sequence[Mapping[str, Schema]], topic: str, table: SqlTable, fields: Sequence[str]
     ) -> None:
-        """Fill newly added columns with their defaults in all existing rows, if they are NOT NULL in the source.
+        """For each new column that is NOT NULL in the source, write its default into all existing rows.
 
         The source database has filled its own rows in the same way, without producing change events. If the source
         column is nullable, or several sources share the table, only a warning is logged.

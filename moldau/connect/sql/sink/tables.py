@@ -338,7 +338,7 @@ class TargetTables:
     def _altered(self, name: TableName, columns: Iterable[str], ddl: Callable[[], None]) -> SqlTable:
         """Run `ddl` and return the table's new description.
 
-        Some databases cannot run DDL inside a transaction. In that case, raise NeedsDdl, so that the caller runs it
+        Some databases cannot run DDL inside a transaction. In that case, raise NeedsDdl, so that the caller runs `ddl`
         separately and retries the batch. If that separate run has failed, raise its error.
         """
         if not self._db.has_transactional_ddl:

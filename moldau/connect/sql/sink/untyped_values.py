@@ -2,8 +2,8 @@
 
 Plain JSON and Protobuf encode a date, time or timestamp as a number, whose unit depends on the source's column. Plain
 JSON also uses Base64 for bytes, and sometimes for decimals. Moldau's capture connectors send the types in a header, but
-Debezium and earlier releases do not. The type of an existing column often resolves the ambiguity. For a new column,
-only the value can be examined.
+Debezium and earlier releases of Moldau do not. The type of an existing column often resolves the ambiguity. For a new
+column, only the value can be examined.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Chooses the columns for the declared fields of a materialized view.
 
 A declaration decides only the types of new columns. An existing table keeps its types, so a date still arrives as text
-in a text column. New columns are wide, so that they still fit after an edit gives the view larger numbers.
+in a text column. New columns get wide types, because a later edit of the view may produce larger numbers.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         for name in self.unused_settings():
             logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
-        # Lets a new poller resume its table. Holds the position of each table's last returned batch.
+        # The position of each table's last returned batch. A new poller for the table resumes there.
         self._reached: dict[TableName, Position] = {}
         self._warnings = LogLimiter(logger)
         # The tables that cannot be polled, each with a fingerprint of its definition and the error. A table is tried

@@ -277,7 +277,7 @@ class IncrementingPoller(TablePoller):
         return [*(row for row in rows if row[-1] != end), *rest]
 
     def _next(self) -> SourceBatch | None:
-        """Return the next batch, or None. It has late rows that fill gaps in the ids, and then new rows.
+        """Return the next batch, or None. Late rows that fill gaps in the ids come first, followed by new rows.
 
         Gaps are forgotten once no transaction can fill them. While there are too many gaps, no new rows are read.
         """

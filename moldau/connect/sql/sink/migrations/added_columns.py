@@ -1,8 +1,8 @@
 """Fills in a new column's default for change events from before the column was added.
 
 When a column with a default is added to the source table, the existing rows get the default, but no change events are
-sent. The sink assumes this only for NOT NULL columns. A nullable column may have been added without a default, which
-would have left its old rows NULL.
+sent. The sink fills in the default only for NOT NULL columns. A nullable column may have got its default only after it
+was added, and its old rows are then NULL.
 
 The sink fills the target's existing rows when it adds the column. Older events can still be written afterwards, from
 the same batch or from other partitions, so they need the default too.

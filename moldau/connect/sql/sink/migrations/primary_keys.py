@@ -3,7 +3,7 @@
 After a key change, Moldau's capture connector takes a new snapshot of the source table. The sink then proceeds as
 follows:
 
-1. It skips the changes that precede this snapshot, whenever they arrive.
+1. It skips the changes that precede this snapshot, even if they arrive after it.
 2. It changes the key at the snapshot's first record, and empties the table if its rows do not fit the new key.
 3. It writes the snapshot, after which `gone_rows` deletes the rows that the source no longer has.
 

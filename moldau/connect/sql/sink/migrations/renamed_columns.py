@@ -147,7 +147,8 @@ class RenamedColumns:
     def _take_back(self, name: TableName, batch: _Batch) -> None:
         """Undo a change of a column's type, after the source database was restored from an older backup.
 
-        No header announces such a restore. The sink notices it because the source's new snapshot has the earlier type.
+        No header announces such a restore. The sink notices the restore when the field has its earlier type again in a
+        new snapshot.
         """
         with self._tables.alterations.locked(name):
             self._tables.alterations.await_batches()
@@ -449,7 +450,8 @@ class RenamedColumns:
     def _retype(self, table: SqlTable, column: str, schema: Schema, *, may_replace: bool) -> None:
         """Convert or replace a column whose type has changed in the source.
 
-        A column that cannot be replaced is kept if it can store the new values. Otherwise raise UnusableTable.
+        If neither is possible, keep the column as it is. Raise UnusableTable if it would reject or corrupt the new
+        values.
         """
         cause, retyped = f"the source of the table {table.name} changed the type of {column}", self._retyped
         if statements := retyped.as_text(table, column, schema):

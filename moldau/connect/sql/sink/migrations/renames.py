@@ -114,8 +114,8 @@ class Renamer:
     def has_former_key(self, record: SinkRecord, header: bytes | None, reused: Container[str]) -> bool:
         """Return whether the record's key has an outdated field that the table can no longer store.
 
-        A field is outdated if its type has changed since the record was written. A dropped field is outdated if its
-        name is in `reused`.
+        A field is outdated in two cases. Either its type has changed since the record was written, or it has been
+        dropped since then and its name is in `reused`.
         """
         fields = record.key_schema.fields if record.key_schema else {}
         steps = self._later_steps(record, header)

@@ -66,7 +66,7 @@ class RetypedColumns:
             return True
         if _group(wanted) == _BITS and kind in (ColumnKind.INTEGER, ColumnKind.BOOLEAN):
             return False
-        # Apart from bytes, a text column stores any value. Other columns parse text or reject it.
+        # A text column stores any value except bytes. Other columns parse text or reject it.
         return kind not in _TEXTUAL and kind_of(wanted) is not ColumnKind.TEXT
 
     def as_text(self, table: SqlTable, column: str, schema: Schema) -> list[str]:
@@ -88,7 +88,7 @@ class RetypedColumns:
         return _group(table.columns[column]) == _group(self._wanted(schema))
 
     def replacement(self, table: SqlTable, column: str, schema: Schema) -> str:
-        """Return advice for the user, ending in SQL, on replacing a column with one of the field's type.
+        """Return advice on giving a column the type that `schema` needs. The advice ends with SQL for the user.
 
         The SQL deletes the column's values. For a key column, it drops the whole table.
         """

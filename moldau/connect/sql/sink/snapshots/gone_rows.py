@@ -8,14 +8,14 @@ record belongs to (see `snapshot_marks`). The sink tracks a snapshot in three st
 3. It deletes the rows whose keys were not noted.
 
 The table therefore stays filled while the snapshot is running. A record from before the snapshot may still arrive
-afterwards, from another partition. Such a record is skipped, because the snapshot has either deleted or rewritten its
-row. A truncate is treated as a snapshot without rows.
+afterwards, from another partition. Such a record is skipped, because the snapshot has already deleted or rewritten the
+record's row. A truncate is treated as a snapshot without rows.
 
 No rows are deleted in these cases:
 
 - Records of the snapshot are missing, for example because of retention, compaction or a filter.
 - The table has other writers (see `table_writers`).
-- The table had rows before the sink first wrote to it. A setting can allow deleting in this case.
+- The table had rows before the sink first wrote to it. `moldau.reread.deletes=true` allows deleting in this case.
 
 All state is in the database, and is committed with the rows. A task normally takes a shared lock on a copy's state.
 While it tracks a snapshot, it takes an exclusive lock.
@@ -301,7 +301,7 @@ class GoneRows:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
                 # A complete snapshot repairs the table, so stop reporting that the table differs from its source.
-                # `_remove` does the same, but only for tables whose stale rows are deleted.
+                # If the sink is going to delete the table's stale rows, `_remove` ends that report instead.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)

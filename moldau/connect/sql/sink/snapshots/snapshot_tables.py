@@ -122,7 +122,7 @@ class SnapshotTables:
             statements = [f"CREATE TABLE {table} AS {select}"]
             if database.family != "postgresql":  # PostgreSQL needs no index, as it joins by hashing or sorting
                 statements.append(f"CREATE INDEX {database.quote(f'{name.table}_k')} ON {table} ({names})")
-        # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+        # Reading `connection` waits for pending statements. Do it outside the `try`, so that their errors are raised.
         connection = database.connection
         try:
             with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
@@ -165,9 +165,8 @@ class SnapshotTables:
     def _has_heirs(self, table: SqlTable) -> bool:
         """Return whether a PostgreSQL table has inheritance children, which a DELETE must not touch.
 
-        A table with triggers or rules is a special case. They may redirect the table's own rows to its children, and a
-        DELETE must reach those rows. For such a table, return True only if a child is the target for another source
-        table.
+        Triggers or rules may redirect a table's own rows to its children, and a DELETE must reach those rows. For such
+        a table, return True only if a child is the target for another source table.
         """
         if self._db.family != "postgresql":
             return False
