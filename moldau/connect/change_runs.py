@@ -2,7 +2,7 @@
 
 A run is a sequence of consecutive change events of one partition that have the same headers, types and source table.
 The sink writes the run's first event as a normal record, which triggers all checks and migrations of the table. If that
-event needed no special handling, the sink writes the other events from their columns.
+event needed no special handling, the sink writes the rest of the run in bulk, in columnar form.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class ChangeRecords(Sequence[SinkRecord]):
     def __init__(self, parts: Sequence[BatchPart], size: int, after: Offsets, without_runs: set[str]) -> None:
         self.parts = parts
         self.after = after  # the offsets after these records
-        # The sink adds the topics that it cannot write from columns. Their later batches get no runs.
+        # If the sink cannot write a topic's events in columnar form, it adds the topic to this set. Later batches of
+        # that topic then hold ordinary records instead of columnar runs.
         self.without_runs = without_runs
         self._size = size
         self._records = cache(lambda: list(_all_records(parts)))

@@ -19,7 +19,7 @@ _TRAILING_ZERO = re.compile(rb"\.[0-9]+0(?![^,}\]\s])")
 
 
 def may_need_decimals(content: bytes) -> bool:
-    """Return whether JSON may have a number whose digits a float would change.
+    """Return whether JSON may have a number that would lose digits if it were parsed as a float.
 
     Such a number has more than 15 digits, an extreme exponent, or a trailing zero as in 12.50. If there are many
     numbers, this check is much faster than calling `exact_number` for each.

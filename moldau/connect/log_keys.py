@@ -1,8 +1,8 @@
 """Recognizes record keys that only identify a log's file or sender. Sinks must not use such keys as ids.
 
 Such a key is recognized by the standard log fields in the record's value, or by the header `moldau.log`. A log source
-adds this header if the fields may be missing. That is the case if the source does not write the fields, or has
-transforms.
+adds this header if the fields may be missing. That is the case if the source does not write the fields, or if it has
+transforms, which could remove them.
 
 The header holds the key's CRC-32, so it no longer applies once the record gets a different key. Encoding the key as
 JSON or wrapping it in an object does not count as a change.

@@ -60,8 +60,8 @@ def require_current_names(
 def require_no_successor(connector: CaptureSource, table: TableId, before: Set[str], after: Set[str]) -> None:
     """Raise ConfigError if a masked or excluded column has disappeared, and an unprotected column has appeared.
 
-    The new column may be the old one under a new name. This check is for cases in which the database's log would not
-    show a rename.
+    The new column may be the old one under a new name. This check is needed because the database's log does not show
+    every rename.
     """
     for old, new in product(sorted(before - after), sorted(after - before)):
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):

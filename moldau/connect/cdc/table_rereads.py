@@ -1,16 +1,16 @@
 """Tracks each table's renamed columns and latest snapshot. Reports them to sinks in record headers.
 
-When a table is read again, its records get a *mark*: a header with the snapshot's id and state. The last mark also has
-the number of rows. A SQL sink writes a *copy* of the table. The marks let the sink delete rows that were not in the
-snapshot. If no record is available for the header, the connector sends a *carrier*, an extra record that changes no
-data.
+A SQL sink writes a *copy* of a table. When the table is read again, its records get a *mark*: a header with the
+snapshot's id and state. The last mark also has the number of rows. The marks let the sink delete the rows of its copy
+that were not in the snapshot. If there is no record to put a header on, the connector sends a *carrier*: an extra
+record that changes no data.
 
 No mark is set if a sink must not delete rows. This is the case if the snapshot is filtered, if several tables share the
 topic, or if the user skips deletes or truncates.
 
-The state is stored in the connector's source offset (its position), as `moldau_table_history`. A change takes effect
-with the next record that is built. Call the methods in the order of the database's log. Do not call them while a part
-of the log is being read a second time.
+The state is stored in the connector's source offset (its position), as `moldau_table_history`. A change to this state
+shows in the headers of the next record that is built. Call the methods in the order of the database's log. Do not call
+them while a part of the log is being read a second time.
 """
 
 from __future__ import annotations
@@ -161,8 +161,8 @@ class TableHistory:
     def _of_deletes(self, table: TableId) -> Headers:
         """Return the extra headers for a table's deletes.
 
-        A foreign key cascade can change rows without change events. If the connector makes up for this with new
-        snapshots, return the header that tells sinks so. Otherwise return no headers.
+        A foreign key cascade can change rows without change events. If the connector reads the affected tables again
+        after a cascade, return the header READS_CASCADES, which informs sinks of that. Otherwise return no headers.
         """
         connector = self._connector
         is_reread = connector.rereads_cascades and not (connector.kept_operations or connector.reread_obstacle(table))
@@ -191,8 +191,8 @@ class TableHistory:
     def added_column(self, table: TableId, column: str) -> str | None:
         """Return why a table must be read again after an empty column was added, or None if it need not be.
 
-        A sink's table may still have old values in a column of that name. For example, a database restore has removed
-        the column, and a migration now adds it again.
+        A sink's table may still have old values in a column of that name. For example, a restore removed the column
+        from the source database, but not from the sink's table. A migration now adds the column to the source again.
         """
         if table in self._entries and self._entries[table].has_lost_past:
             return f"copies may have values for its new column {column} from before the connector started anew"
@@ -235,7 +235,7 @@ class TableHistory:
         """Record that a table's columns have changed.
 
         If no change event follows, one row is sent again, so that sinks learn the new columns. No row is sent if the
-        settings forbid reading the table again, or give it a custom SELECT.
+        settings forbid reading the table again, or if the table has a custom SELECT.
         """
         connector, entry = self._connector, self._entry(table)
         entry.lacks_row = connector.reread_obstacle(table) is None and connector.snapshot_select(table) is None
@@ -267,7 +267,7 @@ class TableHistory:
         """Record that a table will be read again, although the snapshot cannot be queued yet.
 
         The table's key may have changed. A snapshot that is already running is therefore marked as stopped, so that
-        sinks do not count further records as its rows. Sinks are told to wait for the next snapshot.
+        sinks do not count further records as rows of that snapshot. Sinks are told to wait for the next snapshot.
         """
         if self._connector.reread_obstacle(table) is None:
             self._stop_counting(table)
@@ -289,9 +289,9 @@ class TableHistory:
 
         The result depends on the setting `skipped.operations`:
 
-        - By default, it is a record whose header tells sinks that the table is empty.
-        - If the user's value includes truncates, it is empty.
-        - If the user's value does not include truncates, it is a truncate event.
+        - If it is not set, return a record whose header tells sinks that the table is empty.
+        - If it is set and includes `t` (truncates), return no records.
+        - If it is set without `t`, return a truncate event.
         """
         connector = self._connector
         if "t" in connector.skipped_operations:
@@ -392,7 +392,7 @@ class TableHistory:
         self._changed(entry)
 
     def complete(self, records: list[SourceRecord]) -> list[SourceRecord]:
-        """Count a batch's rows for the running snapshots, and mark the last record of each finished snapshot in place.
+        """Count a batch's rows for the running snapshots. If a snapshot has ended, mark its last record in `records`.
 
         Return the records to append for snapshots of empty tables.
         """

@@ -54,8 +54,8 @@ def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files
             with suppress(KafkaError):
                 context.membership.describe()
         except ConfigError as error:
-            # If a connector is both in this worker's files and in the config topic, the worker must not run alone
-            # despite the error. Kafka Connect may be running that connector right now.
+            # Normally this error makes the worker run alone. But a connector in `shared` is also in the config topic,
+            # so Kafka Connect may be running it right now. Running alone could then run that connector twice.
             return "" if shared else str(error)
         except KafkaException as error:
             if not is_authorization_error(error) and error.args[0].code() not in _TOPIC_DENIED:

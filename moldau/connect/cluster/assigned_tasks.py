@@ -40,8 +40,8 @@ class AssignedTasks:
         self._context = context
         self._control = TaskControl(context.settings, context.connection)
         self._tasks: dict[TaskId, _AssignedTask] = {}
-        # The source connectors that `stops_sources` has stopped, so that their tasks are not started again. Each entry
-        # is (connector name, offset of its commit record).
+        # The source connectors that were stopped because `stops_sources` is set. Their tasks must not start again. Each
+        # entry is (connector name, offset of its commit record).
         self._sources: set[tuple[str, int]] = set()
 
     @property
@@ -115,8 +115,8 @@ class AssignedTasks:
     def _is_released(self, task_id: TaskId) -> bool:
         """Return whether the task is free to start, because no other live worker holds it.
 
-        If the task's previous worker is still alive, it gets time to commit its offsets. If it is dead, starting the
-        task fences it.
+        If the task's previous worker is still alive, it gets time to commit its offsets. If that worker is dead, the
+        new task fences the old task when it starts.
         """
         status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
         return status is None or not status.is_held(membership.members - {membership.name})

@@ -6,8 +6,8 @@ Taking the transactional id fences its previous holder, so a commit succeeds onl
 was read. A writer that was fenced reads the state again and starts over. A worker that wakes from a pause therefore
 cannot write an outdated decision.
 
-Writers that keep fencing each other would starve. A worker therefore writes all its waiting changes in one transaction.
-After it is fenced, it waits so that the other writer has time to finish.
+If writers kept fencing each other, none would commit. A worker therefore writes all its waiting changes in one
+transaction. A fenced worker also waits before it retries, so that the other writer has time to finish.
 """
 
 from __future__ import annotations

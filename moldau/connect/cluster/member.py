@@ -66,7 +66,7 @@ class ClusterMember:
                 f"the cluster already has a connector {both[0]}, and a file defines another with the same name. They "
                 "would share offsets: rename or remove the file's connector, or delete the cluster's connector"
             )
-        # As in Kafka Connect, a level applies to the workers that are running when it is set.
+        # As in Kafka Connect, a log level applies to the workers that are running when it is set.
         self._level_offset = max((offset for offset, _ in dict(state.levels).values()), default=-1)
         self.writer = StatusWriter(context.connection, context.settings.status_topic, membership.name)
         membership.start()

@@ -147,8 +147,8 @@ class Membership:
         except errors.KafkaError as error:
             if error.code != ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise
-            # Skip the check, because this user has no permission to describe the other group. The group need not be a
-            # conflict: it may be this cluster's previous group.id.
+            # Skip the check, because this user has no permission to describe the other group. There may be no conflict
+            # at all: `other` may be this cluster's previous group.id.
             return
         if workers:
             self._member_until_s = -math.inf

@@ -1,8 +1,8 @@
 """Publishes the statuses of this worker's tasks and connectors to the status topic.
 
 If the topic's last record for a key differs from this worker's status, the status is written again. That happens if the
-write was lost, or if a late write from the task's previous worker followed it. The right status is thus the last
-record, which compaction keeps.
+write was lost, or if a late write from the task's previous worker followed it. Writing again makes the correct status
+the last record, so compaction keeps it.
 """
 
 from __future__ import annotations

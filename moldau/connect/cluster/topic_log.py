@@ -110,8 +110,8 @@ class TopicLog(Generic[S]):
                 except MoldauError:
                     self._ends_reader.close()
                     self._ends_reader, self._partitions = BulkReader(self.connection), []
-                    # Retry only after an existing connection failed: the leader may have changed, or closed an idle
-                    # connection.
+                    # Retry only after an existing connection failed: the partition may have a new leader, or the broker
+                    # may have closed the idle connection.
                     if not was_connected:
                         raise
         finally:

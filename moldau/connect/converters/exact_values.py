@@ -35,8 +35,8 @@ def _is_nullable_float(schema: Schema) -> bool:
 def nearest(value: Any, schema: Schema, limits: FormatLimit) -> Any:
     """Return the closest value that a format with these limits can hold.
 
-    `schema` must be that of a field from `places_at_risk`. If the format can hold `value` exactly, the same object is
-    returned.
+    `schema` is the schema of a field that `places_at_risk` has listed. If the format can hold `value` exactly, `value`
+    itself is returned.
     """
     if schema.items is None:
         return None if type(value) is float and not math.isfinite(value) else value

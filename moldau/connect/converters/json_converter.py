@@ -159,8 +159,9 @@ class JsonConverter(Converter):
     def _uses_exact_decoder(self, contents: Sequence[bytes | None]) -> bool:
         """Return whether to read this batch with the decoder that keeps all digits of numbers.
 
-        The exact decoder is always correct, but slow for numbers with fractions. It is used if a sample of the batch
-        has few such numbers. Otherwise it is used only if a scan of the whole batch finds a number that needs it.
+        The exact decoder is always correct, but slow for numbers with fractions. If a sample of the batch has few such
+        numbers, return True. Otherwise scan the whole batch, and return True only if a number may lose digits as a
+        float.
         """
         if not self.exact_numbers:
             return False

@@ -4,8 +4,8 @@
      "value": {"envelope": "db.public.t", "source": "postgresql", "row": {"id": "int32", "day": "Date?"}}}
 
 A type is written as a name, followed by `?` if it is optional. If it needs more attributes, it is an object with the
-name under `type`. `_NAMED` lists all names. Debezium's envelope has a special short form, because each record repeats
-it. Stored records keep these names forever, so never change or remove one.
+name under `type`. `_NAMED` lists all names. Debezium's envelope has a special short form, because every change event
+has that envelope. Stored records keep these names forever, so never change or remove one.
 """
 
 from __future__ import annotations

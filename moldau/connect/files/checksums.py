@@ -1,7 +1,7 @@
 """Detects changes anywhere in a data file, with a checksum of all bytes that were read from it.
 
 A log only grows, so its first bytes and its last line are enough to identify it. A data file that is exported again can
-differ in any row. If it does, it is read again from its beginning.
+differ in any row. If the checksum no longer matches, the file is read again from its beginning.
 """
 
 from __future__ import annotations

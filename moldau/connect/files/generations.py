@@ -153,7 +153,7 @@ class FileGenerations:
         return zlib.crc32(line) == position.check
 
     def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
-        """Return whether a data file still has all content that was read from it under the name `generation`.
+        """Return whether a data file still begins with the bytes that were read. `generation` is their id.
 
         Always return True for logs, which have no content checksums.
         """
@@ -162,8 +162,9 @@ class FileGenerations:
         stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                # If the log's current file matches an old, finished version of itself, it was rewritten with that
-                # earlier content. Report no match, so that the content is read again.
+                # `generation` is an old version of the data file, and a newer version was read since. If the file at
+                # the original path now has the old content, it was rewritten: version A, then B, then A again. Return
+                # False, so that A is read again.
                 if self.files.stat(position.key).id == stat.id:
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:

@@ -54,8 +54,8 @@ def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
     """Return the time in nanoseconds at which a rotated copy of a log was made.
 
     The modification time is not enough, because logrotate gives a compressed copy the time of the original. The time in
-    the gzip header is used if it is later. That time has only whole seconds, so the file's creation time supplies the
-    fraction.
+    the gzip header is used if it is later. The header stores only whole seconds, so the file's creation time supplies
+    the fraction.
     """
     if path.endswith(GZIP):
         with suppress(OSError), open_file(files, path) as handle:

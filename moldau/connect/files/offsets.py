@@ -16,7 +16,8 @@ An offset may have further fields:
 - `repeated_hour` is for the hour that occurs twice when summer time ends. It is the last time read in that hour.
 - `modified` is the file's modification time at its first read. An older file with the same lines is a different
   generation.
-- `searched` is a time by which all files had been found and read. The next start reads files rotated after it.
+- `searched` is a time by which all files had been found and read. The next start reads the files that were rotated
+  after that time.
 
 If the first start finds no lines, it stores {"seen": ...} in the partition {"started": true}. The next start then reads
 the files that were rotated since that time. With read.from=end this offset is always stored, and has `"skipping": true`
@@ -123,9 +124,9 @@ def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosi
 
     A record that spans a rotation has a position in each file.
 
-    `positions` is ordered oldest first. A batch has only one offset, so the first batch packs all positions into that
-    offset, to commit them together with the records. Empty batches then store each position in its own source
-    partition.
+    `positions` is ordered oldest first. All positions must be committed together with the records, but a batch has only
+    one offset. The first batch therefore packs all positions into its offset. It is followed by empty batches, which
+    store each position in its own source partition.
     """
     *names, last = positions
     partition, position = source_offset(last, positions[last])

@@ -165,8 +165,8 @@ class FileSettings(ParserSettings):
 def file_encoding(name: str) -> str:
     """Return the Python codec name for a configured encoding.
 
-    Raise LookupError if the encoding is unknown. Raise ValueError if it is not supported, because it is neither
-    compatible with ASCII nor UTF-16.
+    Raise LookupError if the encoding is unknown. Raise ValueError if it is unsupported. Only UTF-16 and
+    ASCII-compatible encodings are supported.
     """
     codec = codecs.lookup(name).name
     codec = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(codec, codec)

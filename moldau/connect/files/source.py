@@ -161,7 +161,7 @@ class FileSource(FileSettings, SourceConnector):
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch from one file, or None if no lines arrive within `wait_s`.
 
-        The call may take longer while a record of `multiline.start` or a quoted CSV cell is incomplete.
+        The call may take longer while a multiline record (see `multiline.start`) or a quoted CSV cell is incomplete.
         """
         deadline = time.monotonic() + wait_s
         while not self._batches:

@@ -103,7 +103,7 @@ class RuntimeMarks:
     def take_copy(self, name: str, cursor: str) -> bool:
         """Return whether the next entry of the persistent journal was already read from the runtime journal.
 
-        Call it once for each entry, in order, because the last duplicate changes the mark.
+        Call it once for each entry, in order, because it records when the last duplicate has been passed.
         """
         if not self.covers(name, cursor):
             return False

@@ -13,7 +13,7 @@ journalctl's order.
 4. The time of the last entry that was read, in hexadecimal microseconds.
 
 `last` is optional. Files with the same sequence id form a series, and `cursor` belongs to one series. `last` has the
-last cursor of every other series, separated by commas.
+last cursor of each remaining series, separated by commas.
 
 `runtime` is optional. It has `NAME:BOOT:MONOTONIC_TIME:HASH` for each flush of the runtime journal, separated by
 commas. Each element identifies the last entry that was read from the runtime journal. HASH is optional. NAME is the

@@ -73,7 +73,7 @@ class JournalReader:
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
         """Yield the unread entries of all files, merged in time order. Raise JournalError on failure.
 
-        Each file is read only up to the entry that was its last when the files were scanned.
+        Entries that were added after `files` was scanned are left for the next call.
         """
         self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
         self._verified = {file.id: self._verified[file.id] for file in files if file.id in self._verified}
@@ -157,15 +157,15 @@ class JournalReader:
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
-        """Return whether a journal file's entries, from the given entry on, are copies from the runtime journal.
+        """Return whether `entry` and the entries after it in `file` are copies from the runtime journal.
 
-        journald makes such copies when it flushes the runtime journal to disk. The cursor `last` identifies the last
-        entry read from the suspected original journal.
+        journald makes such copies when it flushes the runtime journal to disk. `last` is the cursor of the last entry
+        that was read from the journal that may hold the originals.
 
         The entries are copies in either of these cases:
 
-        - A copy of that last entry follows the given entry, in this file or a later file.
-        - The given entry was already read from another file that has the cursor's sequence id.
+        - The entry at `last` has a copy that comes after `entry`, in `file` or a later file.
+        - `entry` was already read from another file, whose sequence id equals the sequence id in `last`.
         """
         cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
         for other in files:
@@ -216,8 +216,8 @@ class JournalReader:
     def _follow_restore(self, file: JournalFile) -> None:
         """Rewind a file's offset if the file was restored from a snapshot, and report a possible loss.
 
-        A restored file reuses sequence numbers. Reading continues at the first entry that is newer than the last entry
-        that was read.
+        A restored file reuses sequence numbers for new entries, so the stored number would skip them. Reading therefore
+        resumes by time, at the first entry that is newer than the last entry read.
         """
         offset = self.offset.of(file)
         if not self._has_other_history(file):

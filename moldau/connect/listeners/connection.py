@@ -1,7 +1,7 @@
 """Reads from and writes to a sender's TCP or TLS connection.
 
-The socket is read directly, and only on request. asyncio's transports are not used because they read ahead. Their
-buffers would be outside the memory limits, and would be lost at a stop.
+The socket is read directly, and only on request. This module avoids asyncio's transports, because they read ahead. The
+data in their buffers would not count toward the memory limits, and would be lost when the listener stops.
 """
 
 from __future__ import annotations

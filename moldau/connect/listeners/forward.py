@@ -5,8 +5,8 @@ connection is closed, because the protocol has no error response.
 
 Container runtimes split long lines, so a request may end in the middle of a line. The request is then acknowledged only
 after the whole line is committed. This works because Fluentd and Fluent Bit keep sending meanwhile. Docker, however,
-sends one event per request, and with `fluentd-request-ack` it waits for each acknowledgement. Its partial lines are
-then stored at once, without being joined.
+sends one event per request, and with `fluentd-request-ack` it waits for each acknowledgement. Docker would then never
+send the rest of the line, so each part is stored at once as a separate record.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ class _ForwardProtocol:
     ) -> bool:
         """Decode and queue the next buffered requests. Return False if no request is complete yet.
 
-        If the sender asks for an acknowledgement, wait for the commit and send it.
+        If the sender asks for an acknowledgement, send the acknowledgement after the commit.
         """
         batches = self.requests.batches(stream, connection.sender, events)
         async with server.decoding:

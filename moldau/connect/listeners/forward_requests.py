@@ -4,7 +4,8 @@
     [tag, [[time, record], ...], options?]     Forward
     [tag, packed entries, options?]            PackedForward; with {"compressed": "gzip"}, CompressedPackedForward
 
-A request is decoded in batches, because the sender cannot split it and its records may be much larger than the queue.
+A request's records may take much more space than the queue has, and the sender cannot split the request. It is
+therefore decoded in batches.
 """
 
 from __future__ import annotations
@@ -68,8 +69,8 @@ class ForwardRequests:
 
         Stop after a request that needs an acknowledgement or fills a batch. Yield nothing if no request is complete.
 
-        If there are several batches, the last one is never empty. The caller can therefore wait for the commit of the
-        last batch, which implies that all batches are committed.
+        If there are several batches, the last one is never empty. The caller therefore needs to wait only for the last
+        batch: once it is committed, all batches are committed.
         """
         batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
         try:

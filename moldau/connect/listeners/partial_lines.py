@@ -3,8 +3,8 @@
 The parts may arrive over several connections, out of order, or twice. They are kept as bytes, because Docker may split
 within a character.
 
-If an incomplete line waits too long or takes too much memory, it is passed on in *pieces*. For example, if only the
-parts 1, 2 and 4 have arrived, one piece has the parts 1 and 2, and another has part 4.
+If an incomplete line waits too long or takes too much memory, it is passed on in *pieces*. For example, if only parts
+1, 2 and 4 have arrived, one piece has parts 1 and 2, and another has part 4.
 
 The caller supplies the time. Nothing here is thread-safe.
 """

@@ -77,8 +77,8 @@ class ReceiveQueue:
         self._cursor = 0  # the number of the next item to take
         self._committed = 0
         self._taken_bytes = 0
-        # Used to commit in time for a waiting sender. This is when the task first took an entry that needs an
-        # acknowledgement. A commit resets it.
+        # The time at which the task first took an entry that needs an acknowledgement. It lets the task commit before
+        # the sender has waited too long. A commit resets it.
         self._awaited_s: float | None = None
         self._has_ended = False
         self._changed = threading.Condition()

@@ -370,7 +370,7 @@ class Capture:
         return True
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
-        """Remove the collected records, and return them as a batch with the current position.
+        """Return the buffered records as a batch with the current position, and clear the buffer.
 
         Return None if there is nothing to store. The position can also change without any records. An empty batch is
         then returned from time to time, so that the position is stored. If `is_urgent` is set, that batch is returned

@@ -5,7 +5,8 @@ statements instead of rows, the binlog also lacks the changes made through views
 
 The names of the tables that wait to be read are stored in the offset. Foreign keys are looked up in the current
 catalog, but the binlog may be older: a foreign key that caused a cascade may have been dropped since. The `migrations`
-module therefore reports each statement that can remove a foreign key or rename its table.
+module therefore tells this module about each statement that can remove a foreign key or rename a table, so that the
+affected tables are read again.
 """
 
 from __future__ import annotations

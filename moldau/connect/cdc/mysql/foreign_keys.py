@@ -59,8 +59,8 @@ class ForeignKeys:
         """Return the foreign keys that refer to a table.
 
         Some tables may be hidden from the connector's user, so their foreign keys are unknown. To be safe, a hidden
-        table in the same database is assumed to refer to `parent`. The exception is a hidden table to which `parent`
-        itself refers, directly or indirectly.
+        table in the same database is assumed to refer to `parent`. This is not assumed if `parent` itself refers to
+        that hidden table, directly or indirectly.
         """
         keys = list(self._by_parent.get(parent, ()))
         for table, descendants in self._hidden.items():

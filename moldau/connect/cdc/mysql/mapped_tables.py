@@ -58,7 +58,7 @@ class MappedTables:
         self._by_content.clear()
 
     def map(self, event: Event, file: str) -> None:
-        """Register the table that a TABLE_MAP event describes under its number. May raise Unreadable or ConfigError."""
+        """Register a TABLE_MAP event's table in `by_number`. May raise Unreadable or ConfigError."""
         number, content = event.body[:6], event.body[8:]
         # Register the table as not captured first. If the code below raises Unreadable and the settings tolerate that
         # error, the table's rows are then skipped.

@@ -130,7 +130,8 @@ class Migrations:
                 self._incremental.reread(table.id, "its columns have changed without a statement in the binlog")
             elif {*message_key(table.id, names, table.key)} != {*message_key(table.id, names, known.key)}:
                 self._incremental.reread(table.id, "its key has changed")
-        # Skip the comparison if `known` is newer than this event, because it may have columns that were added later.
+        # If `known` is newer than this event, it may have columns that were added later. Skip the comparison then, or
+        # those columns would look dropped.
         if not (is_ahead and known.is_exact):
             known = self._with_columns(table.id, known, _types(table))
         self._adopt(table, known)
@@ -214,9 +215,9 @@ class Migrations:
             if table not in gone and not context.is_unread(table):
                 self._incremental.reread(table, cause)
         for table, old, new in steps:
-            # The suffix "+reread" tells sinks that a new snapshot follows this rename. A sink needs to know that if an
-            # earlier snapshot has already sent the new column name. Its table then has both columns, and it merges them
-            # only if it sees the suffix.
+            # The suffix "+reread" tells sinks that a new snapshot follows this rename. An earlier snapshot may already
+            # have sent the new column name, so a sink's table may have both the old and the new column. The sink merges
+            # the two columns only if it sees the suffix.
             is_reread = table in causes and self._incremental.is_queued(table)
             self._settings.history.renamed(table, old, new, context.place + "+reread" * is_reread)
         for table, name in retypes:
@@ -261,8 +262,8 @@ class Migrations:
         moved = [effect.to for effect in effects if isinstance(effect, ddl.Moved)]
         is_new = "REFERENCES" in text.upper() or any(map(self._settings.captures, moved))
         self.cascades.forget_keys(None if is_new else [*moved, *(effect.table for effect in effects)])
-        # Foreign keys are read from the current catalog. If the connector lags, the catalog already showed this
-        # statement's result while earlier row events were checked. Cascades through a dropped foreign key may therefore
+        # Foreign keys are read from the current catalog. If the connector lags, a key that this statement drops was
+        # already missing there when the connector checked earlier row events. Cascades through that key may therefore
         # have been missed.
         for effect in effects:
             if isinstance(effect, ddl.Moved):
@@ -327,8 +328,8 @@ class Migrations:
         if known is None and not (had_rows or may_exist):
             had_rows = self._settings.history.had_namesake(table)
         like = effect.like and self._settings.captures(effect.like) and self.known.get(effect.like)
-        # An online migration tool may copy the rows into the new table. Columns that are masked or excluded in the
-        # original must be hidden there too.
+        # An online migration tool may copy the rows into the new table. A column that is masked or excluded in the
+        # original table must also be masked or excluded in the new table.
         for column in like.columns if like else ():
             require_hidden(self._settings, f"{effect.like}.{column}", f"{table}.{column}")
         successor = like or (KnownTable(effect.columns) if effect.columns else None)

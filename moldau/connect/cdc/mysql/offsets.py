@@ -139,8 +139,8 @@ class GtidSet:
     def missing_from(self, executed: str, last: str | None) -> str | None:
         """Check that a server has executed this set and the GTID `last`. Return a missing GTID, or None.
 
-        `executed` is the server's GTID set. Transactions that are older than everything in that set are ignored,
-        because the server may have been set up after them.
+        `executed` is the server's GTID set. A transaction that is older than everything in `executed` does not count as
+        missing, because the server may have been set up later.
         """
         # The ranges of executed transaction numbers, by server UUID (MySQL) or by domain and server id (MariaDB).
         known: dict[str, list[tuple[int, int]]] = {}

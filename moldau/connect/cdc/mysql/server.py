@@ -123,7 +123,7 @@ class Server:
             if code_of(error) not in DENIED:
                 raise
             return False
-        # The catalog hides the tables that the user may not read, so the snapshot would be empty without an error.
+        # Without SELECT, the catalog shows no tables, and the snapshot would silently be empty.
         grants = "" if tables else " ".join(row[0] for row in self.control.rows("SHOW GRANTS"))
         return bool(tables or re.search(r"\b(SELECT|ALL PRIVILEGES)\b", grants))
 

@@ -19,8 +19,9 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # A stored fatal error keeps the connector stopped until the returned text changes. Include the two settings
-        # that an error about missing changes tells the user to edit, so that editing them clears the error.
+        # A stored fatal error keeps the connector stopped until the returned text changes. An error about missing
+        # changes tells the user to edit `replica.updates.required` or the include and exclude lists. These settings are
+        # part of the text, so that editing them clears the error.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:

@@ -201,8 +201,8 @@ class TableMap:
 def _declared_types(names: list[str], current: Table | None, earlier: KnownTable | None) -> dict[str, str]:
     """Return the declared type name of each column.
 
-    `earlier` is the table's definition according to the binlog's DDL. It is used if it is complete. Otherwise the
-    catalog's definition (`current`) takes precedence, and `earlier` supplies only the missing columns.
+    `earlier` is the table's definition according to the binlog's DDL. If it is complete, it supplies all types.
+    Otherwise the catalog's definition (`current`) takes precedence, and `earlier` supplies only the missing columns.
     """
     stored = {name: kind.name for name, kind in earlier.columns.items()} if earlier else {}
     columns = current.columns if current else ()

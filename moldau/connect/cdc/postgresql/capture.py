@@ -62,8 +62,8 @@ class Capture:
         # True when a one-time run is complete. It has then returned all changes that were in the log when the run
         # started.
         self._has_ended = False
-        # A table must be read again if an update may have changed a key without logging the old key. A one-time run
-        # queues these reads only once, at its end, so that it can finish. This flag is set when they are queued.
+        # An update may change a row's key without logging the old key. The table must then be read again. A one-time
+        # run queues these reads only once, at its end, so that it can finish. This flag is set when they are queued.
         self._has_taken_last_reads = False
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 
@@ -316,7 +316,8 @@ class Capture:
     def _with_hidden_keys(self) -> Iterator[TableId]:
         """Yield the tables that need a new snapshot, because an update may have changed a key without logging it.
 
-        If the database user may not read such a table, only a warning is logged, because keys rarely change.
+        If the database user may not read such a table, skip the table with a warning. Keys rarely change, so this does
+        not stop the task.
         """
         if is_once := self._settings.once:
             if self._has_taken_last_reads or self._decoder.place.lsn < self._end:

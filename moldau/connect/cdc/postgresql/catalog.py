@@ -197,8 +197,8 @@ def read_table(
 ) -> StoredTable | None:
     """Describe a table for a snapshot, or return None if it does not exist.
 
-    The result has the columns that pgoutput sends. `with_generated` adds the generated columns that pgoutput leaves
-    out: either all of them, or the named columns.
+    The result has the columns that pgoutput sends. `with_generated` adds generated columns that pgoutput leaves out.
+    Pass True to add all of them, or pass the names of the columns to add.
     """
     row = connection.execute(_TABLE, table).fetchone()
     if row is None:
@@ -230,7 +230,8 @@ def may_be_renamed(connection: Connection, table: TableId) -> bool:
     """Return whether a table got another name, schema or owner after it was created.
 
     Each of these changes updates the table's row in pg_type. In contrast, the row of its `ctid` column in pg_attribute
-    is never updated. The table is therefore unchanged if the same command wrote both rows.
+    is never updated. So if both rows were written by one command (the CREATE TABLE), none of these changes has
+    happened.
     """
     query = """
     SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_type t ON t.oid = reltype

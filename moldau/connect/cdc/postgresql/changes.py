@@ -88,8 +88,8 @@ class ChangeDecoder:
         self._described: dict[int, pgoutput.Relation] = {}
         self._last_described = 0
         self._generated: dict[int, GeneratedColumns] = {}
-        # These objects have cached the values of generated columns for the current batch. Their caches are cleared
-        # afterwards.
+        # The entries of `_generated` that have cached column values for the current batch. Their caches are cleared
+        # after the batch.
         self._fetched: list[GeneratedColumns] = []
         self._deferrable = DeferrableKeys(context)
         self._signal_table: CapturedTable | None = None
@@ -363,8 +363,8 @@ class ChangeDecoder:
             partition, self._last_described = self._last_described or oid, 0
             self._prepare(oid, lsn, is_repeated=is_repeated, partition=partition)
         table = self._tables[oid]
-        # Skip a change that is already in the topics. There are two exceptions: transaction metadata must count every
-        # change, and a deferrable key must be tracked through every change.
+        # Return early for a change that is already in the topics. With transaction metadata or a deferrable key, every
+        # change must be counted or tracked. A repeated change is then processed, but its records are dropped.
         if table is None or (is_repeated and self._context.transactions is None and not table.has_deferrable_key):
             return []
         tuple_kind = data[TUPLE_KIND_AT]
@@ -470,7 +470,7 @@ class ChangeDecoder:
     def _skip_keyless_delete(self, table: CapturedTable) -> list[SourceRecord]:
         """Skip a delete that was logged without its key. Depending on the failure mode, raise ConfigError instead.
 
-        If the table's replica identity has been corrected since, the table is read again instead.
+        If the table's replica identity now includes the key, never raise: skip the delete, and request a snapshot.
         """
         if table.logs_key_now:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)

@@ -2,8 +2,8 @@
 
 Two rows may share such a key inside a transaction.
 
-For example, `SET id = id + 1` moves row 1 to key 2 before row 2 leaves it. A delete of key 2 would then remove the row
-that has just arrived, so the connector leaves that delete out.
+For example, `SET id = id + 1` moves row 1 to key 2 before row 2 moves to key 3. The move of row 2 would normally
+produce a delete of key 2. In a target table, that delete would remove row 1, so the connector leaves it out.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class SharedKeys:
     def passed_keys(self) -> list[Key]:
         """Return the keys that a row occupied only temporarily in this transaction.
 
-        Sinks deleted such a key when the row moved away from it. That deletion was wrong if another row had the same
-        key throughout the transaction.
+        When the row moved on to another key, sinks were sent a delete of the temporary key. That delete was wrong if a
+        second, unchanged row still has this key.
         """
         return [key for key, rows in self._rows.items() if not rows and key not in self._vacated]

@@ -3,9 +3,9 @@
 PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual columns. Their values are
 therefore read from the current table, with one query for many changes.
 
-A generated column is computed from other columns of its row. If these inputs still have the values in the change event,
-the fetched value is correct for that event. Otherwise the row has changed again. The event is then sent without the
-generated column, and a later event provides it.
+A generated column is computed from other columns of its row. If these input columns have equal values in the table and
+in the change event, the fetched value is correct for that event. Otherwise the row has changed again. The event is then
+sent without the generated column, and a later event provides it.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ class LockWatch:
         self._waiting: set[int] = set()
 
     def gives_way(self) -> bool:
-        """Terminate the snapshot's session if another session has been waiting for it since the previous check.
+        """Terminate the snapshot's session if another session has waited for its locks since the previous check.
 
         Return whether the session was terminated.
         """

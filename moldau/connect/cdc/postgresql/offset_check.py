@@ -8,11 +8,13 @@ log between the slot and the offset is read again. It must look like this:
 
     slot ... last captured transaction ... (no transaction) ... offset
 
-The connector confirms a position to the slot only after the records are in the topics. A restore moves the slot back
-too. So if the slot is past a captured transaction, the server still has that transaction.
+The slot may already be past the last captured transaction. In that case the server still has the transaction, because a
+restore to an earlier time would have moved the slot back. The connector advances the slot only after the records are in
+the topics.
 
-The rows of a snapshot belong to no streamed transaction. Before it reads them, the connector therefore writes a logical
-message, called the *mark*. The check then expects the mark in the log, just like the last transaction.
+The rows of a table snapshot belong to no streamed transaction. So before the connector reads such rows, it writes a
+logical message to the WAL. This message is called the *mark*. The check then expects the mark in the log, just like the
+last transaction.
 """
 
 from __future__ import annotations
@@ -93,8 +95,9 @@ class History:
     def can_resume(self, place: StreamPlace, position: Position, *, has_publication: bool) -> bool:
         """Return whether the stream can continue from the stored offset without losing changes.
 
-        If changes were lost, return False only if `snapshot.mode` allows a new snapshot. Otherwise raise StoredStop or
-        ConfigError. This method may modify `place`, the position at which the stream starts.
+        If changes were lost, the result depends on `snapshot.mode`. If the mode allows a new snapshot, return False. If
+        it does not, raise StoredStop or ConfigError. This method may modify `place`, the position at which the stream
+        starts.
         """
         settings, log = self._settings, self._identify()
         slot = find_slot(self._connection, settings)

@@ -97,7 +97,7 @@ def read_message(data: bytes) -> LogicalMessage:
 
 
 def tuple_statements(width: int) -> list[str]:
-    """Return Python source lines that read a tuple's values from `data[at]` on into v0, v1 and so on.
+    """Return Python source lines that read the tuple at `data[at]` into the variables v0, v1 and so on.
 
     The source needs the names in `TUPLE_GLOBALS`.
     """

@@ -26,7 +26,7 @@ class ReplicationStream:
     """A running logical replication stream. `send_status` may be called from another thread."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings, start: int) -> None:
-        """Start streaming the transactions that commit from the LSN `start` on.
+        """Start streaming the transactions that commit at or after the LSN `start`.
 
         Raise ConfigError if another session keeps using the slot.
         """

@@ -154,8 +154,8 @@ class SlotMonitor:
             # Log only at debug level, because the task will run into the same problem and report it.
             except (psycopg.Error, OSError, ConfigError) as error:
                 logger.debug("%s cannot measure the lag of its slot: %s", settings.name, error)
-                # Close the stream so that the server can shut down. The server waits until everything it has sent is
-                # confirmed, and a paused task confirms nothing.
+                # Close the stream so that the server can shut down. Before it shuts down, the server waits until the
+                # client has confirmed all changes sent. A paused task never confirms them.
                 if isinstance(error, ServerShuttingDown) and (stream := self._stream()) is not None:
                     stream.close()
             if self._stopped.wait(min(_MONITOR_S, settings.status_ms / 1000)):

@@ -1,12 +1,12 @@
 """Takes a blocking snapshot: reads tables as of one LSN, while the replication stream is paused at that LSN.
 
-Invariant: the rows read so far, together with their streamed changes, are up to date at the stream's position.
+Invariant: if the snapshot has read a row, the topic shows that row as it was at the stream's current position.
 
 A snapshot ends with its connection. After a crash or a pause, the remaining rows are read as of a later LSN:
 
 1. Open a new snapshot at LSN L.
 2. Stream up to L, skipping the changes of rows that are not read yet.
-3. Continue reading after the cursor.
+3. Continue the snapshot after the last row that was read (the cursor).
 
 In this way no row is read twice, and every change that is made to a row after it was read is streamed.
 """
@@ -86,7 +86,8 @@ class Snapshot:
         self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
         self._is_first = True
         # If DDL waits for the snapshot's locks, the snapshot normally ends its transaction and continues in a new one.
-        # The changes between the two transactions must then be streamed. Without streaming, the DDL has to wait.
+        # The changes between the two transactions must then be streamed. A connector that does not stream cannot do
+        # that, so it lets the DDL wait.
         timeout_ms = self._settings.yield_timeout_ms if context.watch.is_active else 0
         self._locks = LockWatch(context.connection, connection, timeout_ms)
         self._cursors = {entry.table: (entry, self._resumed_order(entry)) for entry in pending if entry.cursor}
@@ -257,8 +258,8 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # `records` is not empty only for a table without a key, whose sinks are now told to empty their copy. The
-            # table then counts as new. So after a restart, changes to its unread rows can be skipped.
+            # Only a table without a key can have opening records. They tell sinks to empty their copy, so the table now
+            # counts as new. After a restart, changes to its unread rows can therefore be skipped.
             pending.is_new |= bool(records)
         return records
 

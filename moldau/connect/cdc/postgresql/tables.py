@@ -1,8 +1,8 @@
 """Turns the rows of a captured PostgreSQL table from text into records.
 
 PostgreSQL does not send a large (TOAST) value that an update left unchanged. The record then has
-`unavailable.value.placeholder` instead. The real value is read from the table if its type has no placeholder. It is
-also read if the update changes the key, because no consumer has the value under the new key.
+`unavailable.value.placeholder` instead. If the column's type cannot hold a placeholder, the real value is read from the
+table. It is also read if the update changes the key, because no consumer has the value under the new key.
 """
 
 from __future__ import annotations

@@ -315,8 +315,8 @@ def _described(schema: Schema, type_: AvroType) -> Schema:
 def _with_default(schema: Schema, default: Any) -> Schema:
     """Return the schema with the default of an Avro field, converted to Connect's value.
 
-    Defaults of unions, structs and non-empty containers are dropped. Avro does not specify the union branch of a value
-    inside a default.
+    Defaults of unions, structs and non-empty containers are dropped, because Avro does not specify the union branch of
+    a value inside a default.
     """
     if default is None or (isinstance(default, list | dict) and (default or schema.type == "struct")):
         return schema

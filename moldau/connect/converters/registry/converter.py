@@ -308,7 +308,7 @@ class _TopicWriter(Converter):
 def _within(
     named: Schema | None, value: Any, schema: Schema | None, omitted: dict[str, Any], prefix: str = ""
 ) -> tuple[Any, Schema | None]:
-    """Remove all fields that the schema `named` lacks from a value and from its schema, and return both.
+    """Return `value` and `schema`, both reduced to the fields that the schema `named` has.
 
     The removed values are added to `omitted`, by dotted name.
     """

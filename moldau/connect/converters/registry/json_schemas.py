@@ -98,7 +98,7 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
 
 
 def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
-    """Copy the properties that `schema` lacks from its earlier version `before`, and make them optional.
+    """Add dropped properties back to `schema` as optional properties. `before` is the schema's earlier version.
 
     This is done only for objects that allow no additional properties, where removing a property would be an
     incompatible change. Properties that contain a `$ref` are not copied.

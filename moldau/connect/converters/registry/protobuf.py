@@ -1,7 +1,7 @@
 """Implements `ProtobufConverter`, and maps values between Protobuf's types and Connect's.
 
-Protobuf has no null lists or maps, so they are written as empty. A null inside a list makes a bad record. Captured rows
-are an exception: they keep such values in a header.
+Protobuf has no null lists or maps, so they are written as empty. A null inside a list makes a bad record. Rows from
+change data capture are an exception: the header `moldau.values` preserves their original values.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Converts Connect schemas to Protobuf messages and back, with the types and options that Confluent uses.
 
 A field keeps the number that it has in the subject's latest version, and the number of a dropped field is reserved. If
-fields were numbered by position, the next field would take over a dropped field's number, and old readers would mix
-them up.
+fields were numbered by position, the next field would take over a dropped field's number, and old readers would confuse
+the two fields.
 """
 
 from __future__ import annotations
@@ -170,7 +170,7 @@ class ProtobufSchemaWriter:
     def _field_type(
         self, field: str, schema: Schema, before: Any | None, nested: dict[str, list[str]], labelled: bool
     ) -> tuple[str, str]:
-        """Return the .proto text of a field's type, with any `repeated` or `optional` label, and of its options."""
+        """Return a field's type and its options as .proto text. The type includes any `repeated` or `optional`."""
         item = (schema.items or Schema("string")) if schema.type in ("array", "map") else schema
         if item.type in ("array", "map") or is_union(item):
             raise UnsupportedSchema(f"{field}: Protobuf cannot have an array, map or union directly in an array or map")

@@ -48,7 +48,7 @@ class ValueMapper(ABC):
         self._replaces_nulls = replaces_nulls
 
     def mapper(self, schema: Schema) -> Mapper:
-        """Return a function that prepares a value for the serializer, and raises ValueError if it does not fit."""
+        """Return a function that prepares a value for the serializer. A schema mismatch raises ValueError."""
         convert, classes = self._converter(schema), _CLASSES[schema.type]
         if schema.scale is None:
             classes = (*classes, str)  # PostgreSQL's NaN and infinite decimals arrive as text

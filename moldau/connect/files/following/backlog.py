@@ -73,8 +73,8 @@ class Backlog:
         times = {member.path: member.stat.modified_ns for member in members if member.path != group}
         paths = oldest_first(times, trust_times=group in self._context.generations.by_key)
         ranks = {path: rank for rank, path in enumerate(paths)}
-        # If one of the files is deleted but still open, sort by modification time. Its name is out of date, because the
-        # other files may have been renumbered since.
+        # If one of the files is deleted but still open, sort by modification time. The number in the deleted file's
+        # name no longer shows its age, because the other files may have been renumbered since.
         by_time = any(map(self._context.trackers.is_deleted, members))
 
         def age(tracker: TrackedFile) -> tuple[bool, bool, int, int]:

@@ -190,8 +190,8 @@ class FileFollower:
                 continue
             may_be_replaced = not (once or tracker.was_copy_sought) and tracker.key in self._finder.matched
             if may_be_replaced and trackers.is_deleted(tracker):
-                # Search once more before giving up on this deleted file. If rsync copies the logs, it first replaces
-                # the current file. The rotated file, with the remaining lines of the deleted file, arrives later.
+                # Search once more before giving up on this deleted file. For example, rsync first replaces `app.log`,
+                # which deletes the file that was being read. The rest of its lines arrives later, in `app.log.1`.
                 tracker.was_copy_sought = True
                 self._context.searches.note_move(tracker.key, now_ms)
             elif has_last_line and size < POLL_BYTES and (block := self._reader.last_line(tracker)):
@@ -213,9 +213,9 @@ class FileFollower:
             return not wait_ms or tracker.age_ms(now_ms) >= wait_ms
         if idle_ms >= (IDLE_MS if wait_ms is None else wait_ms):
             return True
-        # Normally a deleted file's last line is read without waiting for its line end, because a stop of the connector
-        # would lose it. The exception is a file whose name a new file has taken. In that case rsync may still deliver
-        # the rest of the line in a rotated file.
+        # Normally a deleted file's last line is read without waiting for its line end, because the line would be lost
+        # if the connector stopped. But wait if a new file has appeared at the same path: rsync may still deliver the
+        # rest of the line in a rotated file.
         is_replaced_log = tracker.key in self._finder.matched and self.generations.checksums is None
         may_be_copied = is_replaced_log and now_ms - tracker.moved_ms < options.copy_wait_ms
         return idle_ms >= _SETTLED_MS and not may_be_copied and self._context.trackers.is_deleted(tracker)

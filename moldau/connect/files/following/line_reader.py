@@ -3,8 +3,8 @@
 Lines end with LF or CR LF. In a file without any LF, they end with CR.
 
 A last line without a line end is returned only on request. If the writer continues it later, the rest becomes a
-separate line. A line longer than `line_max_bytes` is returned in several pieces, each flagged as such. In both cases,
-the rest may be just a newline. That newline is skipped, and does not become an empty line.
+separate line. A line longer than `line_max_bytes` is returned in several pieces, each flagged as such. If all that
+remains of a partly returned line is its newline, the newline is skipped. It does not become an empty line.
 """
 
 from __future__ import annotations
@@ -164,8 +164,8 @@ class LineReader:
     def _begins(self, tracker: TrackedFile, handle: int) -> bool:
         """Prepare the first read of a file, and return whether the file can be read now.
 
-        The file may have replaced another file that was already being read. If it is a complete copy of that file,
-        reading resumes at the old position. If it looks like an unfinished copy, it is not read yet.
+        This new file may have replaced an old file that was being read. If the new file is a complete copy of the old
+        file, reading resumes at the old position. If the copy looks unfinished, return False.
         """
         if (generation := self._losses.completed_copy(tracker, handle)) is not None:
             for holder in self._context.trackers.holders(tracker.key, generation):

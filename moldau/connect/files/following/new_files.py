@@ -95,8 +95,9 @@ class NewFiles:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
-            # The new file seems to be a copy of a deleted file that was never read, so read only the copy. The deleted
-            # file stays tracked until it is idle, in case this match was a coincidence and its real copy arrives later.
+            # The new file seems to be a copy of a deleted file that was never read, so read only the copy. The contents
+            # may match only by coincidence, and the real copy may arrive later. The deleted file therefore stays
+            # tracked until it is idle.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)
@@ -145,8 +146,8 @@ class NewFiles:
             with suppress(OSError), open_file(context.files, tracker.path) as handle:
                 held = generations.held_by(namesakes[-_MAX_NAMESAKES:], handle)
                 for position in map(generations.positions.__getitem__, held):
-                    # Ignore a match with a short file that no longer exists. It may have had only a header that all
-                    # such files share.
+                    # Ignore a match with a short file that no longer exists. That file may have held only a header
+                    # line, which unrelated files can have too.
                     if position.end >= SHORTEST_HEAD or context.plain_files.stat(position.key).size:
                         context.notices.copied[tracker.path] = position.key
 

@@ -1,7 +1,7 @@
 """Detects new, changed and rotated files by comparing the followed files with the file system.
 
 - A renamed file keeps its inode, and reading continues in it. A new file at the old path is read from its start.
-- If a file was copied and truncated, the copy is found by its content, and the remaining lines are read from it.
+- If a file was copied and truncated, the remaining lines are read from the copy, which is found by its content.
 - If a file was replaced by a copy, reading continues in the copy. An unfinished copy is awaited for a short time.
 - Any other file that became shorter or has different content is read from its start.
 """
@@ -214,8 +214,8 @@ class FileScanner:
     def _search(self, key: str, listings: DirectoryListings, *, retry: bool, is_final: bool = False) -> bool:
         """Search for the rotated files of one log, and record the results.
 
-        Return False if the file that was read last is missing and may just have moved. The caller must then search
-        again with fresh `listings` and `is_final`.
+        Return False if the file that was read last is missing and may have moved a moment ago. The caller must then
+        search again, passing fresh `listings` and `is_final=True`.
         """
         context, clock = self._context, self._context.clock
         context.searches.note_start(key)

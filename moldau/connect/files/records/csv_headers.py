@@ -70,7 +70,7 @@ class CsvHeaders:
         """Return the last additional CSV header before a byte position, or None.
 
         An additional header is a header in the middle of a file. `end` is the position. `generation` identifies the
-        file, between two rotations.
+        file.
         """
         later = self._later.get(generation, [])
         index = bisect_left(later, (end, ""))
@@ -137,8 +137,8 @@ class CsvHeaders:
     def _chosen(self, head: bytes, encoding: str, newline: str, known: str) -> FileHeader:
         """Return the header for a CSV file that begins with `head`.
 
-        `known` is the header that was used so far. This header is kept if the file begins with a data row that fits the
-        known columns. Otherwise the file's own header is used.
+        `known` is the header that was used so far. Keep `known` if the file begins with a data row that fits its
+        columns. Otherwise use the file's own header.
         """
         block = LineBlock("", "", head, 0, encoding, newline)
         parser = self._parser.with_header(*block.texts())

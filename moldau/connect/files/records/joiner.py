@@ -281,7 +281,8 @@ class RecordJoiner:
         """Return how many of a file's held records can be released as the next batch.
 
         Records from stdout and stderr can overlap in the file, and a batch must not end inside any record. Choose the
-        largest such batch of at most `batch_size` records. If there is none, choose the smallest larger batch.
+        largest valid batch of at most `batch_size` records. If every valid batch exceeds `batch_size`, choose the
+        smallest.
         """
         count, reach = 0, -1
         for number, record in enumerate(file.records):

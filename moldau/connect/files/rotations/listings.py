@@ -81,8 +81,8 @@ class DirectoryListings:
     def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
         """Return the listings of a file's folder and its subfolders.
 
-        With `wide`, also include the parent folder and the sibling folders. Also include archive folders, which hold
-        rotated files such as `app.log.1` but no `app.log`.
+        With `wide`, also include the parent folder, the sibling folders and the archive folders. An archive folder
+        holds rotated files such as `app.log.1` but no `app.log`.
         """
         folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]

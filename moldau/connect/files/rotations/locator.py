@@ -174,8 +174,8 @@ class GenerationLocator:
     def _drop_original(self, name: str, path: str, size: int) -> bool:
         """Switch from a deleted but still open file to its copy at `path`, if possible. Return whether that happened.
 
-        The switch happens only if the copy is longer than the original, or has taken over its path (as after rsync).
-        Otherwise the original stays open, because a writer may still append to it.
+        The switch happens only if the copy is longer than the original, or if the copy now has the original's path (as
+        after rsync). Otherwise the original stays open, because a writer may still append to it.
         """
         trackers = self._context.trackers
         original = trackers.holders(self._log.key, name)[0]

@@ -1,8 +1,8 @@
 """Handles file content that disappears before it is known to be fully read.
 
-A *generation* identifies one file's content, even after the file is renamed. A log's newest content may disappear from
-all files. The source then waits for a copy to appear, such as a rotated file. If none appears, it reports that lines
-may be lost.
+A *generation* identifies one file's content, even after the file is renamed. After a log is truncated or replaced, the
+content that was being read may be missing from all files. The source then waits for a copy of that content to appear,
+such as a rotated file. If none appears, the source warns that unread lines may be lost.
 
 An overwritten file may have had a last line that was still waiting for its line end. If no copy has that line, it is
 sent from memory.
@@ -77,7 +77,7 @@ class Losses:
         """
         context, now_ms = self._context, self._context.clock.now_ms
         self._unreported.pop(key, None)
-        # Wait for a copy only of a log. Data files, which have checksums, do not wait.
+        # If a log was replaced, wait for a copy of its old content. Do not wait for data files (which have checksums).
         if search.replaced is not None and context.generations.checksums is None:
             self._replacements.expect(key, search.replaced, now_ms)
             context.searches.expect_late_copy(key, search.replaced, now_ms)
@@ -96,8 +96,8 @@ class Losses:
     def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
         """Warn about rotated files that may have been wrongly skipped as copies of the log.
 
-        Such a file has the same lines as the start of the log. But the log may have been truncated, and the application
-        may have written the same lines again. Those lines were then read only once.
+        A rotated file is skipped as a copy if the log begins with the same lines. But the log may have been truncated,
+        and the application may have written those lines again. They were then written twice, but read only once.
         """
         context, now_ms = self._context, self._context.clock.now_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):

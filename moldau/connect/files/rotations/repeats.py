@@ -1,8 +1,8 @@
 """Distinguishes a mere copy of a log from a file in which the same content was written again.
 
 A daily job may write the same lines every day. Such a repeat must be read, but a copy must not. Only modification times
-tell them apart. Appending makes a file longer, so a newer file with exactly the same content must have been written
-again.
+tell them apart. If a file has a newer modification time but exactly the same content, it must have been rewritten,
+because an append would have made it longer.
 
 One case is ambiguous. After `copytruncate`, the log may be refilled with all its former lines, plus new ones, before
 the next poll. This looks the same as a log that was copied but not truncated. Only the new lines are then read, and a
@@ -78,8 +78,9 @@ def find_repeats(log: SearchedLog, stats: Mapping[str, FileStat], holder: str | 
     files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    # Compare with the modification time of the file that was read last, not with the time of that read. If the task was
-    # killed while it lagged behind, files that were written before that read may still be unread.
+    # Compare with the modification time of the file that was read last, not with the time of that read. A lagging task
+    # may have read Monday's file on Wednesday, and then been killed. Tuesday's file is older than that read, but is
+    # still unread.
     if holder is not None:
         since_ns = stats[holder].modified_ns
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)

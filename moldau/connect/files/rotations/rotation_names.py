@@ -115,8 +115,8 @@ def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[s
     """Return the paths of a log's rotated files, oldest first, judging by names and modification times.
 
     Names with dates are sorted by name. Tools disagree on whether app.log.2 is older or newer than app.log.1, so for
-    such names the modification times decide the direction. A difference of up to two seconds is ignored for that,
-    unless `trust_times` is set. All other names are sorted by modification time.
+    such names the modification times decide the direction. Without `trust_times`, times that differ by at most two
+    seconds count as equal in this decision. All other names are sorted by modification time.
     """
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):
@@ -140,7 +140,7 @@ def _varied(text: str) -> str:
     def varied(word: str) -> str:
         """Return a regular expression for one word of a rotated file's name.
 
-        It matches the word's variants in other names.
+        For example, the expression for "20261124" matches any number.
         """
         if word.isdigit():
             return r"\d+"

@@ -4,8 +4,9 @@
 2. That file's new name shows how rotated files are named. Any newer file with such a name has not been read.
 
 The search covers the log's folder, the folder of its symlink target, and their subfolders. If the most recently read
-file is not there, the search extends to the parent folder and the sibling folders. It then also covers configured
-folders with rotated files of a log of the same name. If the file is still missing, a possible loss is reported.
+file is not there, the search extends to the parent folder and the sibling folders. It also extends to archive folders:
+for `app.log`, these are configured folders with files such as `app.log.1`. If the file is still missing, a possible
+loss is reported.
 """
 
 from __future__ import annotations
@@ -104,10 +105,10 @@ class RotationSearch:
         return True
 
     def copies(self, since_ms: int) -> Iterator[Copy]:
-        """Yield the rotated files from after `since_ms` that were skipped because they seemed to be copies.
+        """Yield the rotated files that were skipped as apparent copies. Only files newer than `since_ms` count.
 
         A file counts as a copy if a newer file begins with the same lines. That may be wrong: the log may have been
-        truncated and then given the same lines again.
+        truncated, and the application may have written those lines again.
         """
         context, stats, known = self._context, self.files.stats, self._locator.known_rotations()
         current = [file for file in context.trackers.of(self.log.key) if file.path == self.log.key and file.matched]
@@ -204,9 +205,9 @@ def was_copied_and_rewritten(
 ) -> bool:
     """Return whether a log was copied, truncated and filled with the same content again, as by a daily job.
 
-    The log is compared with a copy that was made before its last change. If that change had only appended lines, the
-    log would start with the whole copy and be longer. So the log was rewritten if it equals the copy, or if it lacks
-    the copy's last lines.
+    The log is compared with a rotated copy that predates the log's last change. If that change had only appended lines,
+    the log would start with the whole copy and be longer. So the log was rewritten if it equals the copy, or if it
+    lacks the copy's last lines.
     """
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:

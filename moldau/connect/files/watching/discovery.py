@@ -175,7 +175,8 @@ class FileFinder:
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
         """Yield (path, stat) if the path is an uncompressed regular file.
 
-        Otherwise note the reason in `left_out`. Excluded paths are not noted, and missing files only in the first scan.
+        Otherwise note the reason in `left_out`. An excluded path is never noted. A missing file is noted only in the
+        first scan.
         """
         if self._is_excluded(path):
             return

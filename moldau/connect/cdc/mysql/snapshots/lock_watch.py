@@ -1,8 +1,8 @@
 """Ends a snapshot's session when its table lock blocks a migration.
 
 A snapshot holds a metadata lock on the table. ALTER TABLE waits for that lock, and all later statements on the table
-queue behind the ALTER TABLE. To detect this, the watch runs a SELECT on the table and sees whether it times out. That
-needs no privilege to see other sessions.
+queue behind the ALTER TABLE. To detect this, the watch runs a SELECT on the table and sees whether it times out. This
+works even if the user is not allowed to list other sessions.
 
 The check runs in its own thread, because the connector's thread cannot run it while the connector is paused or is
 waiting for the broker.

@@ -4,9 +4,10 @@ All tables are read in one *view*: a transaction that sees the database as it wa
 snapshot, the connector's offset has that position and a *cursor*, which is the last key that was read. The topics then
 have all rows up to the cursor, as they were at that position.
 
-After a crash, a new view is opened. First the binlog is read up to the new view's position, skipping the changes of
-rows after the cursor. Then the view is read from the cursor on. In this way no row is sent twice, and no change of a
-row that was already sent is lost. A partly read table without a key has no cursor, and is read again from its start.
+After a crash, a new view is opened at a later binlog position. First the connector reads the binlog up to that
+position. It skips changes to rows whose key is after the cursor, because the new view includes those changes. Then it
+reads the new view from the cursor on. In this way no row is sent twice, and no change is lost. A partly read table
+without a key has no cursor, and is read again from its start.
 
 The snapshot also continues in a new view if it blocks a schema change, or if a table was altered after the view began.
 """
@@ -81,8 +82,8 @@ class Snapshot:
         if not settings.previewing:
             self.place = begin_snapshot(settings, server, self._connection, catalog.captured)
         # List the tables after the transaction has begun, so that none is missed. The list may then have a table that
-        # is newer than the transaction. Such a table either looks empty, or reading it fails and the snapshot continues
-        # in a new transaction.
+        # is newer than the transaction. Such a table either looks empty or cannot be read. If it cannot be read, the
+        # snapshot continues in a new transaction.
         tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
         self._tables = sorted(tables, key=lambda table: table != progress.table)
         self._partial = catalog.describe(progress.table) if progress.table else None
@@ -172,8 +173,8 @@ class Snapshot:
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
         """Note the start of a table's snapshot, and return the records that must precede its rows.
 
-        The argument `last` is the table whose first row was just read. Any empty tables before it have produced no row,
-        so the start and end of their snapshots are noted here too. Pass None to note all remaining empty tables.
+        The argument `last` is the table whose first row was just read. Tables that precede it in `_opened` were empty,
+        so both the start and the end of their snapshots are noted here. Pass None to note all remaining empty tables.
         """
         settings, records = self._settings, []
         while self._opened:

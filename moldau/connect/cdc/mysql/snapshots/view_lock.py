@@ -43,8 +43,8 @@ def begin_snapshot(
 ) -> Place:
     """Begin a snapshot transaction, and return the binlog position that matches its view of the captured tables.
 
-    On MySQL with `snapshot.locking.mode=none`, the view may also have later changes. Otherwise, raise ConfigError if no
-    lock is granted in time.
+    On MySQL, this needs a lock. Raise ConfigError if the lock is not granted in time. With
+    `snapshot.locking.mode=none`, no lock is taken, and the view may include changes after the returned position.
     """
     if server.is_mariadb and (view := server.begin_view(connection)):
         return server.place_at(view.file, view.pos)

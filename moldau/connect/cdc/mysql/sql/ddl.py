@@ -147,8 +147,9 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
     if verb in ("ADD", "DROP") and not (clause.skip("COLUMN") or _is_column(clause)):
         if verb == "ADD":
             return "PRIMARY" not in words and words[1] != "SYSTEM"
-        # The clause may drop a foreign key. Cascading changes are not in the binlog, and the catalog no longer shows a
-        # dropped key. So this clause is the only sign that such changes may have been missed.
+        # The clause may drop a foreign key. Cascading changes are not in the binlog, so the connector infers them from
+        # the foreign keys in the catalog. But the catalog no longer shows a dropped key. This clause is then the only
+        # sign that cascades may have been missed.
         alteration.drops_constraint |= words[1] in ("FOREIGN", "CONSTRAINT")
         return words[1] in ("INDEX", "KEY", "CHECK") and "`PRIMARY`" not in words
     if verb in ("ADD", "DROP", "CHANGE", "MODIFY") or (verb == "RENAME" and clause.peek() == "COLUMN"):
@@ -167,7 +168,7 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
         other = clause.table()
         effects.append(Dropped(other) if words[1] == "TABLE" else Altered(other, cause=f"{verb} PARTITION"))
         return False
-    # DISCARD TABLESPACE makes the table unreadable, so take no snapshot yet. IMPORT TABLESPACE will trigger it.
+    # DISCARD TABLESPACE makes the table unreadable, so take no snapshot yet. IMPORT TABLESPACE will trigger one.
     if verb == "DISCARD":
         return True
     return verb in _HARMLESS and not _has_other_engine(words)

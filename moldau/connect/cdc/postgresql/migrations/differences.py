@@ -54,7 +54,7 @@ def difference(
     """Return why the table has to be read again, or None.
 
     Args:
-        old: The table's state when the records so far were produced.
+        old: The table's stored catalog state.
         observed: The table now.
         layout: The columns of its latest records.
         is_empty: Tells whether the partition with a given oid has no data pages.

@@ -37,8 +37,8 @@ def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int
 
     - VACUUM FULL or CLUSTER has rewritten the file. These commands keep each row's transaction id, while ALTER TABLE
       gives all rows a new id. The case is therefore recognized by a row whose transaction id is older than `horizon`.
-    - A replicated TRUNCATE has created the file. `truncates` has the transaction ids of such TRUNCATEs. Any rows that
-      the same transaction wrote must be newer than the file.
+    - A replicated TRUNCATE has created the file. `truncates` has the transaction ids of such TRUNCATEs. If the
+      truncating transaction also wrote rows, it must have written them after the file was created.
     """
     try:
         sample = _query(connection, sql.SQL(_SAMPLE).format(sql.Identifier(*leaf.table)))

@@ -8,8 +8,8 @@ A check takes three steps:
 2. Stream up to that LSN.
 3. Compare the look with the stored states, queue snapshots of the tables that differ, and store the new states.
 
-A stored state is therefore never newer than the changes that were streamed. In particular, the connector has seen every
-earlier TRUNCATE before it compares the states.
+A stored state is therefore never newer than the changes that were streamed. In particular, every TRUNCATE that preceded
+the look has been streamed before step 3.
 
 Some reasons for a snapshot are visible only in the stream, for example that a table temporarily had another name. Such
 a reason is called a *doubt*, and is stored until the next comparison.
@@ -228,7 +228,7 @@ class TableWatch:
     def cover(self, tables: Iterable[TableId]) -> None:
         """Record that the existing rows of these tables need no further snapshot.
 
-        Call this if a snapshot is reading the rows or has read them, or if the user does not want them.
+        Call this if a snapshot of the tables is running or finished, or if the user wants no snapshot.
         """
         for table in tables:
             self._outdating(table).is_covered = True
@@ -255,7 +255,7 @@ class TableWatch:
             return _observe(self._connection, self._settings, tables)
 
     def look(self, captured: Collection[TableId], log_end: Callable[[], int]) -> None:
-        """Read the catalog, and keep the tables that have changed for a later `compare`.
+        """Read the catalog, and remember which tables have changed. `compare` examines them later.
 
         The catalog is not read while an earlier reading still waits for the stream to catch up.
         """
@@ -453,8 +453,9 @@ class TableWatch:
     def streamed(self, relation: Relation, xid: int, lsn: int, *, is_repeated: bool) -> TableFacts | None:
         """Record the columns in a RELATION message, and report renamed, dropped and retyped columns.
 
-        Return the table's description from the catalog, but with the message's column names. The message may lack the
-        key's columns. If the previous key is not usable either, request a snapshot and return None.
+        Return the table's description from the catalog, but with the message's column names. If the message lacks a
+        column of the table's current key, use the key of the table's previous records. If that key is not usable
+        either, request a snapshot and return None.
         """
         table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
         if self._had_namesake(table):
@@ -505,7 +506,8 @@ class TableWatch:
     def _drop_generated(self, table: TableId, columns: Collection[str], lsn: int) -> None:
         """Report these generated columns as dropped.
 
-        If a column was dropped and the table has a new generated column, as after a rename, request a snapshot.
+        A renamed generated column looks like a dropped column plus a new one. So if the table has also gained a
+        generated column, request a snapshot.
         """
         for name in columns:
             entry = self._changing(table)

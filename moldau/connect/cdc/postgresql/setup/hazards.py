@@ -21,7 +21,7 @@ def check_for_pooler(connections: Connections, settings: PostgresSettings, *, st
     Raise ConfigError if the connector `streams` and the pooler does not support replication.
     """
     with closing(connections.connect()) as connection:
-        # Detect a pooler by the process id. It reports its own id to the client, which differs from the server's.
+        # Detect a pooler by the process id. A pooler gives the client an id that differs from pg_backend_pid().
         if connection.execute("SELECT pg_backend_pid()").fetchall() == [(connection.info.backend_pid,)]:
             return
     if streams:

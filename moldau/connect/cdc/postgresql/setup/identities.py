@@ -74,8 +74,8 @@ class Identities:
     def set_full(self, table: Table) -> None:
         """Try to give a table REPLICA IDENTITY FULL.
 
-        If the table is locked, a later call can try again. If the connector may not alter the table, or the table would
-        reject writes, `may_set_full` is false from then on.
+        If the table is locked, a later call can try again. Two failures are final: the connector lacks the right to
+        alter the table, or FULL would make the table reject writes. `may_set_full` then returns False for the table.
         """
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY FULL;"
         try:

@@ -99,7 +99,8 @@ class KeyChecks:
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
     """Return the fix for a key that includes an unreplicated generated column. Return None for other keys.
 
-    The fix replaces the generated column in the key with its input columns. These columns also distinguish the rows.
+    The fix replaces the generated column in the key with the columns from which it is computed. The new key is still
+    unique.
     """
     unsent = [name for name in key if name not in sent and facts.columns[name].is_generated]
     if not unsent:

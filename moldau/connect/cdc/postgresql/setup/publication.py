@@ -4,7 +4,8 @@ PostgreSQL rejects UPDATE and DELETE on a published table without a usable repli
 published only after a check.
 
 A table may lose its replica identity later. The connector repairs this only if the publication was created by a
-connector. A captured table then gets REPLICA IDENTITY FULL, and any other table is removed from the publication.
+connector. If the table is captured, it gets REPLICA IDENTITY FULL. If it is not captured, it is removed from the
+publication.
 
 Many methods return *steps*: SQL statements that the connector could not run, and that are left to the administrator.
 """
@@ -258,7 +259,7 @@ class Publication:
         return self._runner.run(adding_generated(self._name)) if is_needed else []
 
     def _repair(self, wanted: Sequence[Table], tables: Sequence[Table], published: _Published) -> list[str]:
-        """Remove the tables that reject UPDATE and DELETE from the publication, if a connector created it.
+        """If a connector created the publication, unpublish the tables that reject UPDATE and DELETE.
 
         Captured tables that may still get REPLICA IDENTITY FULL are kept. Return the SQL statements that the
         administrator still has to run.
@@ -298,7 +299,7 @@ class Publication:
             return []
         lost = [table for table in missing if table.oid in earlier or existing.replaces_all]
         leaves = _with_partitions(lost, tables)
-        # Leave out the tables that could not be altered only because they were locked. The next poll tries them again.
+        # Leave out a table if only a lock kept the connector from altering it. The next poll tries again.
         if existing.replaces_all:
             leaves = [table for table in leaves if not self._identities.may_set_full(table)]
         return self._identity_fixes(leaves)

@@ -65,7 +65,7 @@ def replacement(
 def writers_lock(members: Sequence[Table]) -> str:
     """Return a LOCK statement that keeps writers out of `members` while a publication is replaced.
 
-    No transaction that writes to these tables may span the replacement. The server would skip its earlier changes,
-    because the new publication had no tables when they were made.
+    Without the lock, a transaction could write before the replacement and commit after it. The server would skip those
+    writes, because the new publication had no tables when they were made.
     """
     return f"LOCK {listed(members)} IN SHARE MODE;" if members else ""

@@ -1,8 +1,8 @@
 """Maps each PostgreSQL type to Debezium's field schema, and to a parser for its text.
 
-The results differ from Debezium 3.7 on purpose where Debezium loses information: `numeric` with a negative scale, the
-type `name` in the stream, and BC or infinite dates in a snapshot. In `base64` mode, an unchanged `bytea` value becomes
-the placeholder, while Debezium sends null.
+Debezium 3.7 loses information for some values, so these are deliberately mapped differently: `numeric` with a negative
+scale, the type `name` in the stream, and BC or infinite dates in a snapshot. In `base64` mode, an unchanged `bytea`
+value becomes the placeholder, while Debezium sends null.
 
 The types of PostGIS and pgvector follow Debezium's documentation, and are not tested against a server.
 """
