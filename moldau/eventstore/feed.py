@@ -34,8 +34,8 @@ class EventFeed:
     async def anchored_end(self) -> Position:
         """Return the end position of the log, with anchors for the partitions that have records.
 
-        An anchor identifies the partition's last record. It is left out if an open transaction keeps that record from
-        being read, or if the client lacks read permission.
+        An anchor identifies the partition's last record. The anchor is left out if an open transaction keeps that
+        record from being read, or if the client lacks read permission.
         """
         log, end = self._parts.log, await self.end()
         for partition, offset in enumerate(end.offsets):
@@ -78,8 +78,8 @@ class EventFeed:
         `needed` lists the event types that the caller needs. With `needed`, undecodable events of other types are
         skipped.
 
-        Raise EventsDeleted if records were deleted before they could be read. With `skip_deleted`, or in a partition
-        that is read from offset 0, log a warning instead.
+        Raise EventsDeleted if records were deleted before they could be read. A warning replaces that error if
+        `skip_deleted` is set, or if the partition is read from offset 0.
         """
         position = self._parts.begin(after)
         log = self._parts.log.fork()

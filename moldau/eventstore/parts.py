@@ -76,8 +76,8 @@ class StoreParts:
     def recorded(self, revealed: StoredEvent, position: Position) -> list[Recorded]:
         """Decode a decrypted record into `Recorded` events. There is one event, unless an upcaster returns a list.
 
-        `position` gets a reference to the record, so that a reader can later check that the log still has it. Raise
-        UnknownEvent if the record cannot be decoded.
+        `position` gets a reference to the record, so that a reader can later check that the log still has that record.
+        Raise UnknownEvent if the record cannot be decoded.
         """
         stream, version, partition, offset, time_ms, _, id, _, metadata = revealed
         event = self.codec.decode(revealed)

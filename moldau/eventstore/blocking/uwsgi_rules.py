@@ -1,8 +1,8 @@
 """Detects the uWSGI configurations in which a store's thread would deadlock a worker or stall.
 
 uWSGI forks in C without telling Python. If another thread holds or waits for the GIL at that moment, the worker
-deadlocks before any Python code runs. In the process that forks, each call to a store must therefore stop its threads
-before it returns.
+deadlocks before any Python code runs. In the process that forks, a store must therefore stop its threads at the end of
+every call.
 """
 
 from __future__ import annotations

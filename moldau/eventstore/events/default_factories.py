@@ -200,8 +200,8 @@ def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
     # Check names too, to detect a clock that is imported inside the function.
     if _CLOCK_METHODS.intersection(getattr(getattr(target, "__code__", None), "co_names", ())):
         return True
-    # Skip the classes that the function uses. It may pass values for all their fields, so that their default factories
-    # never run.
+    # Skip the classes that the function uses. Their default factories may never run, because the function may pass a
+    # value for every field.
     return any(not isinstance(used, type) and _uses_environment(used, seen) for used in _referenced(target))
 
 

@@ -1,7 +1,7 @@
 """Finds and validates `Personal` markers in structs, dataclasses and pydantic models.
 
 Markers work in nested objects, optional fields, list items and mapping values. A marker's mask is the value that
-replaces erased data. It is checked against the field's type when the store is created.
+replaces erased data. The mask is checked against the field's type when the store is created.
 
 A marker is never ignored, even in a subclass or inside an `Any` field: either the value is encrypted, or the append
 raises `InvalidEvent`.
@@ -225,8 +225,8 @@ class _Search:
     def _require_none(self, rule: _Rule, value: Any, owners: tuple[Any, ...]) -> None:
         """Raise JsonMismatch if `value` holds personal data.
 
-        This is for values that a custom serializer has moved or omitted. They cannot be found in the JSON and
-        encrypted.
+        This is for values that a custom serializer has moved or omitted. Such values cannot be found in the JSON, so
+        they cannot be encrypted.
         """
         before = len(self.found)
         self.visit(rule, value, None, (), owners)

@@ -94,10 +94,10 @@ def _plain_values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
 def loss(given: Any, read: Any) -> str | None:
     """Compare the value `given` with its decoded copy `read`. Describe the lost data, or return None.
 
-    Data is lost when an object is decoded as a class with fewer fields, or by a lossy codec.
+    Data is lost if an object is decoded as a class with fewer fields, or if a codec changes a value.
 
-    Unlike `difference`, it accepts values that were converted to their declared types. It does not rely on `==`, which
-    an entity may define by its id alone.
+    Unlike `difference`, this function accepts values that were converted to their declared types. It does not rely on
+    `==`, which an entity may define by its id alone.
     """
     pending = [(given, read)]
     while pending:

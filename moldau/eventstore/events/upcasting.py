@@ -68,7 +68,7 @@ class Upcasters:
         """Convert the JSON of a retired event type to a current event, or to a `Split` (a list of events).
 
         Raise UpcastFailed for an invalid result. The upcaster's own exceptions may quote personal values. With
-        `discreet`, they are replaced by UpcastFailed too.
+        `discreet`, those exceptions are replaced by UpcastFailed too.
         """
         result, chain = self._call(name, data, discreet), (*earlier, name)
         if isinstance(result, list):

@@ -1,9 +1,9 @@
 """Reads individual streams from the Moldau broker that leads their partition.
 
-A read must see everything that was acknowledged before it, so it needs a request that starts after the call. Callers
-that arrive while a request is in flight share the next request.
+A read must see every write that was acknowledged before the read began. It therefore cannot use a request that is
+already in flight. Callers that arrive during one request share the next request.
 
-A shared request never waits. If a stream is blocked by a transaction, replication or a download, its caller asks again
+A shared request never waits. If a stream is blocked by a transaction, replication or a download, the caller asks again
 on a dedicated connection, called a lane.
 
 While a broker older than 0.3 leads a partition, or the topic is a read-only mirror, reads use a local index instead.

@@ -95,7 +95,10 @@ def plan_commit(
     one partition.
 
     Batches are sorted by partition, so that all transactions lock streams in the same order and cannot all block each
-    other. The last batch also carries the checks for its partition, because all written streams are locked by then.
+    other.
+
+    The version checks must wait until all written streams are locked. So only the last batch can carry the checks for
+    its own partition. The other checks get separate batches.
     """
     *events, receipt = writes
     nonce = secrets.token_hex(8)

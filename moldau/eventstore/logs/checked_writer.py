@@ -8,7 +8,8 @@ and commits. The appends lock their streams, and a check fails if its stream has
 therefore a moment at which all streams had their expected versions. A transaction never waits for a stream while it
 holds a lock, so deadlocks are impossible.
 
-A commit also writes a *receipt*: a record that stores the commit's id, so that a retry can tell whether it succeeded.
+A commit also writes a *receipt*: a record that stores the commit's id, so that a retry can tell whether the first
+attempt succeeded.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The list lets a reader hide a stream's events before the reader has reached the stream's deletion marker.
 
-The list is stored as the stream `moldau.receipt.PARTITION:deleted`. Earlier releases skip all streams with this prefix.
-A list entry and the stream's deletion marker are written in the same batch.
+The list is stored as the stream `moldau.receipt.PARTITION:deleted`. Earlier releases skip all streams whose names start
+with `moldau.receipt.`. A list entry and the stream's deletion marker are written in the same batch.
 """
 
 from __future__ import annotations

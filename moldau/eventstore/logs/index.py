@@ -1,7 +1,7 @@
 """The local index of a store: an SQLite file with the events of each stream.
 
 The index avoids scanning a whole partition to read one stream. It is derived from the log and may be deleted at any
-time. By default, it is a temporary file. If it has a path, several processes may share it. The tables are:
+time. By default, it is a temporary file. If a path is configured, several processes may share the file. The tables are:
 
     events       stream, version -> partition, offset, time, type, id, data
     metadata     stream, version -> the metadata of events that have some
@@ -121,7 +121,7 @@ class StreamIndex:
         marks its stream as corrupt.
 
         `history` is the value that the counter `self.history` had before the fetch. That counter rises whenever the log
-        has lost records. If it has changed, the page is ignored.
+        has lost records. If the counter has changed, the page may hold lost records, and is ignored.
         """
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):

@@ -177,7 +177,7 @@ class EventLog(Protocol):
         """Return a page for each query. The streams must share a partition, and are read in order.
 
         The pages contain everything that was acknowledged before the call, and nothing that may still be lost or
-        aborted. An open transaction that has written to one of the streams is waited for.
+        aborted. If an open transaction has written to one of the streams, the call waits for that transaction to end.
         """
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:

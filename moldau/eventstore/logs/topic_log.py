@@ -1,8 +1,8 @@
 """Implements the event log on a topic: creates the topic, fetches from it, and selects a reader and a writer.
 
 Moldau brokers check stream versions and answer queries for single streams. For Apache Kafka, `logs.kafka` does both in
-the client. There is one writer class for Moldau and one for Kafka. If a partition's leader turns out to be the other
-kind of broker, the write is repeated with the other writer.
+the client. There is one writer class for Moldau and one for Kafka. If the chosen writer does not fit a partition's
+leader, the write is repeated with the other writer.
 
 The topic must keep all its events. It is therefore created with unlimited retention, and a compacted topic is rejected
 on Apache Kafka.
@@ -97,8 +97,8 @@ class TopicLog:
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
         self.is_checked = True  # whether the brokers check versions
-        # Whether the store was migrated from Kafka, and so has no version checks. The store's auxiliary topics rely on
-        # this flag, because an empty topic does not show where it came from.
+        # Whether the store was migrated from Kafka, and so has no version checks. The store sets this flag for its
+        # auxiliary topics, because an empty topic has no record that would show the migration.
         self._came_from_kafka = False
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None

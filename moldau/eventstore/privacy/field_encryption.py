@@ -72,9 +72,8 @@ class FieldEncryption:
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self.keyring.key_for_writing(subject)
             if key is not None:
-                # Encrypt a value even if it equals its mask, the placeholder for erased data. If such values stayed
-                # unencrypted, a boolean with the mask False would be encrypted only when it is True, which would reveal
-                # it.
+                # Encrypt a value even if it equals its mask, the placeholder for erased data. Otherwise encryption
+                # itself could reveal a value. With the mask False, for example, every encrypted boolean would be True.
                 keys[subject] = key
             elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
@@ -88,7 +87,7 @@ class FieldEncryption:
     def _check_masks(self, name: str, encoded: EncodedEvent, values: Sequence[PersonalValue]) -> None:
         """Raise InvalidEvent if the event would not decode with placeholders (masks) for its personal values.
 
-        Readers get the masks once a person's data is erased. Without this check, erasing it would make the stream
+        Readers get the masks once a person's data is erased. Without this check, the erasure could make the stream
         unreadable.
         """
         subjects = {value.subject for value in values}

@@ -5,8 +5,8 @@
 
 Anyone who can read these tables can decrypt the events, so a new SQLite file is readable only by its owner.
 
-A deleted key stays in the database's files until `scrub` vacuums them. PostgreSQL also keeps it in the WAL and its
-archives. A vacuum rewrites all keys, and blocks other connections meanwhile.
+A deleted key stays in the database's files until `scrub` runs a vacuum. PostgreSQL also keeps the key in the WAL and
+its archives. A vacuum rewrites all keys, and blocks other connections meanwhile.
 """
 
 from __future__ import annotations
@@ -174,7 +174,9 @@ class KeyDatabase:
             return self._rows(connection, [subject])[subject]
 
     def destroy(self, subjects: Sequence[str], progress: tuple[str, int] | None = None) -> bool:
-        """Delete the keys of these subjects (persons), and mark them as forgotten. Return whether any had a key.
+        """Delete the keys of these subjects (persons), and record each subject as forgotten.
+
+        Return whether any subject had a key.
 
         `progress` gives new values for `Status.ledger` and `Status.applied`, which are stored in the same transaction.
         """

@@ -7,7 +7,7 @@ the subjects whose data was erased ("forgotten"). The order of steps matters:
 - `forget` records the subject in the ledger, destroys its key, appends `Forgotten`, and vacuums the database.
 
 If the ledger lists forgotten subjects whose keys are still in the database, the store destroys those keys. This
-completes an interrupted `forget`, and repairs a restored backup.
+completes an interrupted `forget`, and removes keys that came back when the database was restored from a backup.
 
 While the cache is in use, it is checked against the database once a second. Cached keys are not used while the database
 is unavailable. A missing key raises `KeyMissing`, and is never replaced by a new one.
@@ -211,8 +211,9 @@ class Keyring:
             row = (await self._call(self._database.rows, [subject])).get(subject)
             if row is None or (row.id != id and row.secret is not None):
                 raise self._missing(subject)
-        # The ledger (the topic `TOPIC-keys`) may have lost entries. Check that before adding an entry: the check
-        # compares the numbers of entries, so a new entry could hide a lost one.
+        # The ledger (the topic `TOPIC-keys`) may have lost entries. `refresh` detects this if the ledger has fewer
+        # entries than the key database has applied. So refresh first, because a new entry could make the counts match
+        # again.
         await self.refresh(force=True)
         await self._ledger.record_forgotten(subject)
         await self._call(self._database.destroy, [subject])
@@ -269,10 +270,10 @@ class Keyring:
         return await self._call(self._database.status)
 
     async def _announce_again(self) -> None:
-        """Record all erasures of personal data again, after the broker has lost these records.
+        """Rewrite the records that announce erasures of personal data, after the broker has lost some of them.
 
-        Each erasure has an entry in `TOPIC-keys` and a `Forgotten` event. A view that never gets this event would keep
-        the person's values.
+        The key database still lists the erasures. Each erasure needs an entry in `TOPIC-keys` and a `Forgotten` event.
+        A view that never gets this event would keep the person's values.
         """
         try:
             for subject in await self._call(self._database.forgotten):

@@ -5,9 +5,10 @@
     moldau_projection_lineage    name | version | revision | lineage          see `lineage.py`
     moldau_projection_parked     name | version | the event's place | ...     see `parked_rows.py`
 
-`topic` holds the topic's id. From version 2 of a view on, `topic` and `position` in `moldau_projections` end in
-`/VERSION`. This suffix protects the view from old Moldau releases that do not support versions. They check `topic` at
-startup and `position` before each write, and stop if they do not recognize the value.
+`topic` holds the topic's id. If a view's version is 2 or higher, `moldau_projections` stores both `topic` and
+`position` with the version as a suffix, such as `/2`. This suffix protects the view from old Moldau releases that do
+not support versions. Those releases check `topic` at startup and `position` before each write, and stop if they do not
+recognize the value.
 
 In `moldau_projection_versions`, `tables` is a JSON list of table names. Each table comes after the tables that it
 references. `position` is set only while that version is being built.

@@ -1,7 +1,8 @@
 """Detects edits to a view's code by comparing fingerprints at each start.
 
-The fingerprints cover the columns of the view's tables, and the handler and upcaster of each event type that it has
-applied. A function's fingerprint includes the user's helpers and constants, but not library objects.
+The fingerprints cover the columns of the view's tables. For each event type that the view has applied, they also cover
+the handler and the upcaster. A function's fingerprint includes the user's helpers and constants, but not library
+objects.
 
 Earlier releases of Moldau stored no fingerprints. If such a release last updated the view, the current code is assumed
 to have built the view.

@@ -106,7 +106,7 @@ class Intake:
     def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
         """Check that a view's new version does not drop event types.
 
-        Raise StoreError if it skips a type that the live version has applied.
+        Raise StoreError if the new version skips a type that the live version has applied.
 
         Types that are listed in `skips` are allowed.
 

@@ -94,8 +94,8 @@ class Source(msgspec.Struct, omit_defaults=True):
         end = min(position.offsets[partition], records[-1].offset + 1)
         start = max(noted_end, end - kept)
         first, stop = (bisect_left(records, offset, key=lambda stored: stored.offset) for offset in (start, end))
-        # A receipt is a record that stores the result of a write. Take the write's id from the receipt's stream name,
-        # because its id header may differ between attempts.
+        # A receipt is a record that stores the result of a write. Its id header may differ between attempts, so take
+        # the write's id from the receipt's stream name instead.
         ids = {stored.offset: id_in_receipt(stored.stream) or stored.id for stored in records[first:stop]}
         text += "".join([id_checksum(ids[offset]) if offset in ids else _NOT_READ for offset in range(start, end)])
         self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]

@@ -4,7 +4,8 @@ The staged tables have their normal names, in the schema `moldau_HASH_vN`, which
 `search_path`. A handler that uses a live table during the build is rolled back.
 
 The switch moves the tables to the live schema with their indexes, constraints, sequences and types, and copies no rows.
-It keeps SQL views, table grants and unchanged enums. Any other object that depends on the old tables makes it fail.
+It keeps SQL views, table grants and unchanged enums. Any other object that depends on the old tables makes the switch
+fail.
 """
 
 from __future__ import annotations

@@ -135,8 +135,7 @@ class ClusterMembership:
         """Return the broker epoch of this node's previous process, or -1.
 
         The epoch is returned only if that process is still unfenced, shares an ISR with other brokers, and is known to
-        be dead. It is known to be dead if it used one of the current log directories, because the current process now
-        holds the directory's lock.
+        be dead. The previous process must be dead if it used a log directory that the current process has locked.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)

@@ -4,8 +4,8 @@ The nodes of a cluster are backed up at slightly different times. If a reassignm
 counts a replica as complete although the node's backup has only a part of it, or nothing.
 
 `moldau restore` creates RESTORED_FILE. At the next start, the node compares the metadata in its backup with the
-cluster's metadata to find such replicas. If one of them cannot be copied from another broker, the node stops. It writes
-the reason into RESTORED_FILE, so that later starts report it too.
+cluster's metadata to find such replicas. If an incomplete replica cannot be copied from another broker, the node stops.
+It writes the reason into RESTORED_FILE, so that later starts report that reason too.
 """
 
 from __future__ import annotations

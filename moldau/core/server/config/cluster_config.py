@@ -1,7 +1,7 @@
 """Cluster settings of a node: roles, controllers and inter-node listeners, with Kafka's names, defaults and checks.
 
-A single node needs none of them. Once the settings name other nodes, Kafka's rules apply, so that an unreachable node
-fails at startup.
+A single node needs none of these settings. Once the settings name other nodes, Kafka's checks apply. A node then fails
+at startup if, for example, it lacks the listener through which the other nodes would reach it.
 """
 
 from __future__ import annotations
@@ -201,8 +201,8 @@ def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
     """Return the addresses that this node advertises for its controller listeners.
 
     `advertised.listeners` takes precedence over a listener's own address. If the first listener has a wildcard address,
-    this node's entry in `controller.quorum.voters` replaces it, as in Kafka. Any remaining wildcard becomes the default
-    host.
+    it advertises this node's address from `controller.quorum.voters`, as in Kafka. Any remaining wildcard becomes the
+    default host.
     """
     advertised = {address.name: address for address in config.advertised_endpoints()}
     voters = {voter.id: voter for voter in parse_voters(config.quorum_voters)}

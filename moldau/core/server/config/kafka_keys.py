@@ -1,8 +1,8 @@
 """The names of Kafka's broker settings, and why some of them have no effect in Moldau.
 
 Source: the config definition of Apache Kafka 4.3.1 (`kafka.server.KafkaConfig.configDef()`); a test compares this list
-with the running class. A key that is listed here but in no option table is accepted with a warning. A key that is in
-neither is an error.
+with the running class. A Kafka setting that Moldau does not implement is accepted with a warning. A key that neither
+Kafka nor Moldau knows is an error.
 """
 
 from __future__ import annotations

@@ -95,8 +95,8 @@ class ApiEndpoint:
     def has_throttle_time(self, answer: Any) -> bool:
         """Return whether a throttle time can be set in this response.
 
-        A response that is already encoded qualifies only for Produce, where it can be decoded again. The encoded
-        responses of other APIs are large and cached, so they are left unchanged.
+        An encoded Produce response can be decoded again to set the time. The encoded responses of other APIs are large
+        and cached, so they are left unchanged.
         """
         return self._has_throttle and (
             type(answer) is self.api.response or (type(answer) is bytes and self.api.key == PRODUCE)

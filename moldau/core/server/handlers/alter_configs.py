@@ -1,8 +1,8 @@
 """AlterConfigs v0-2: replaces all settings of a resource; omitted ones revert to their defaults. v2: flexible.
 
 The response is sent once the change is committed. Loggers are not supported, as in Kafka.
-Deviations: the same as for IncrementalAlterConfigs. In addition, every entry of a duplicate resource is rejected,
-whereas Kafka never responds to such a request.
+Deviations: the same as for IncrementalAlterConfigs. In addition, if a request names a resource twice, both entries are
+rejected. Kafka never responds to such a request.
 """
 
 from __future__ import annotations

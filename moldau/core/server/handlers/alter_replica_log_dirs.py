@@ -1,6 +1,6 @@
 """AlterReplicaLogDirs v1-2: moves replicas to another log directory. v2: flexible.
 
-For a topic that does not exist yet, it chooses the directory in advance.
+For a topic that does not exist yet, the request chooses the directory in which the replica will be created.
 
 The response means that a move has started; DescribeLogDirs shows its progress. A move to the current directory cancels
 the move in progress. Deviations: none known.

@@ -4,7 +4,8 @@ A partition that is named twice gets one result, for its last entry.
 
 Deviations: the handler first waits until the records are committed, so that an acks=1 producer can delete what it has
 just written. It responds only once the new log start offsets are on disk, so that no restart brings the records back.
-The request's timeout also applies to that write, and is raised to at least half a second. Results are in request order.
+The request's timeout also covers that disk write. A timeout below half a second is raised to half a second. Results are
+in request order.
 """
 
 from __future__ import annotations

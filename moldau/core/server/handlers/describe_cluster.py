@@ -2,7 +2,7 @@
 
 v1: the endpoint type. v2: fenced brokers, on request.
 
-`describe_controllers.py` handles it on controller listeners.
+`describe_controllers.py` handles DescribeCluster on controller listeners.
 Deviations: this broker is reported as the controller; Kafka reports any live broker.
 """
 

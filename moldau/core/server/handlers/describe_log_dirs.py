@@ -53,8 +53,8 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
     results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
     response = DescribeLogDirsResponse(results=results)
     if (remote := ctx.services.remote) is not None and ctx.tenant is None:
-        # Tiered partitions normally report a problem of the object store. Report it here only if there is no such
-        # partition.
+        # An object store problem is normally reported with each tiered partition. Report the problem here only if there
+        # is no tiered partition.
         store_problem = "" if remote.tasks else remote.ownership.problem
         response.remote_errors = _remote_errors(ctx, {REMOTE_PURGE: remote.purge.problem, REMOTE_UPLOAD: store_problem})
     return response

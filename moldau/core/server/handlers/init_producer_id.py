@@ -2,7 +2,7 @@
 
 A transactional id's previous producer is fenced, and its open transaction is aborted. Until that is done, the result is
 CONCURRENT_TRANSACTIONS.
-v3: a producer recovers from an error with its current id and epoch. v4: PRODUCER_FENCED where older versions say
+v3: a producer can send its current id and epoch to recover from an error. v4: PRODUCER_FENCED where older versions say
 INVALID_PRODUCER_EPOCH. v5: TRANSACTION_ABORTABLE is understood.
 Deviations: none known.
 """

@@ -3,7 +3,7 @@
 v0: client metrics subscriptions only. v1: a filter by resource type, where an empty filter means all types.
 
 Topics, brokers and broker loggers are always listed. Groups and subscriptions are listed only if they have settings.
-Tenants and mirrors are listed only if the filter names their types, because Kafka's clients do not know them.
+Tenants and mirrors are listed only if the filter names their types, because Kafka's clients do not know these types.
 """
 
 from __future__ import annotations

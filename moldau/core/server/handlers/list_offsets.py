@@ -4,8 +4,8 @@ Negative timestamps request special offsets. `SINCE` lists the API version that 
 watermark, or the last stable offset for read_committed. A partition that is requested twice gets a single error.
 
 Deviations: some lookups wait until the current log end offset is committed, so that an acks=1 producer finds its own
-record. These are LATEST, MAX_TIMESTAMP, and a search by time that matches no committed record. On a replicated
-partition they wait at most half a second, and then return what is committed.
+record. The lookups that wait are LATEST, MAX_TIMESTAMP, and a search by time that matches no committed record. On a
+replicated partition they wait at most half a second, and then return what is committed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""OffsetDelete v0: deletes a group's offsets of topics that it does not subscribe to.
+"""OffsetDelete v0: deletes a group's offsets. The offsets of subscribed topics cannot be deleted.
 
-Unknown partitions fail individually and come first in the response, as in Kafka. A non-empty group of a protocol type
-other than consumer keeps all its offsets, because its subscriptions are unknown.
+Unknown partitions fail individually and come first in the response, as in Kafka. If a group has members and its
+protocol type is not "consumer", its subscriptions are unknown. Such a group keeps all its offsets.
 Deviations: none known.
 """
 

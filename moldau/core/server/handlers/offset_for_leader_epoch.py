@@ -45,7 +45,8 @@ def _answer(ctx: RequestContext, topic: str, part: OffsetForLeaderPartition) -> 
     elif partition.log.is_searching:
         answer.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
     else:
-        # The current epoch ends at the log end offset, not at the high watermark: an acks=1 producer may go on to read
-        # after its own record, and must not conclude that the log was truncated.
+        # The current epoch ends at the log end offset, not at the high watermark: a client may produce with acks=1, and
+        # then fetch from the offset after its record. That offset can be above the high watermark, and the client must
+        # not conclude that the log was truncated.
         answer.leader_epoch, answer.end_offset = partition.log.end_offset_for(part.leader_epoch, partition.leader_epoch)
     return answer

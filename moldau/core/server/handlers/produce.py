@@ -3,10 +3,10 @@
 v7: zstd. v8: errors name the offending records. v9: flexible. v10: leader hints. v13: topics by id.
 
 The handler validates a batch, assigns its offsets and queues it for writing. With acks=1, the response is sent once the
-batch is written. With acks=all, it is sent once the batch is below the high watermark, which in `synced` durability
-includes the sync. acks=all fails with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are in sync. acks=0 gets
-no response, and any error closes the connection, as in Kafka. If a partition is named twice, only its last batch is
-appended.
+batch is written. With acks=all, it is sent once the batch is below the high watermark. With `synced` durability, the
+high watermark passes only batches that are synced to disk. acks=all fails with NOT_ENOUGH_REPLICAS while fewer than
+min.insync.replicas are in sync. acks=0 gets no response, and any error closes the connection, as in Kafka. If a
+partition is named twice, only its last batch is appended.
 
 Some topics inspect individual records, to recompress them or to check keys or timestamps. Their batches first pass the
 partition's validation queue. A large batch waits there and is appended later, in order.
@@ -326,7 +326,7 @@ def _append(
         result = _original_error(partition, result, records)
         _refuse_batch(partition, _error_for_version(pending, partition, result), answer, records)
         if log.config.conditional and log.end_offset > partition.high_watermark:
-            # The conflict may be with a record that is not committed yet. Delay the error until it is, so that the
+            # The conflict may be with a record that is not committed yet. Delay the error until the commit, so that the
             # client finds that record when it reads the key again.
             pending.remaining += 1
             partition.wait_committed(log.end_offset, pending, answer)

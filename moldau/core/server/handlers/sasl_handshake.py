@@ -1,4 +1,6 @@
-"""SaslHandshake v0-1: selects a SASL mechanism. Raw tokens follow v0, and SaslAuthenticate follows v1.
+"""SaslHandshake v0-1: selects a SASL mechanism.
+
+After a v0 handshake, the client sends raw SASL tokens. After v1, it sends SaslAuthenticate requests.
 
 Every response lists the enabled mechanisms. The connection closes after UNSUPPORTED_SASL_MECHANISM. On a listener
 without SASL the result is ILLEGAL_SASL_STATE, as in Kafka.

@@ -3,9 +3,9 @@
 A lookup reads one batch header from the local log, or asks the leader if this broker does not have the record. Results
 are cached, so a stalled group costs one lookup, and a group that has caught up costs nothing.
 
-One scrape looks up at most `LOOK_UPS_MAX` changed offsets, and the next scrape continues with the rest. Until its turn
-comes, a series reports the age of the record at its previous offset, which overstates the lag. An offset in remote
-storage needs a download, so its lookup may succeed only in the next scrape.
+One scrape looks up at most `LOOK_UPS_MAX` changed offsets, and the next scrape continues with the rest. Until a new
+offset is looked up, the metric reports the age of the record at the group's previous offset, which overstates the lag.
+An offset in remote storage needs a download, so its lookup may succeed only in the next scrape.
 """
 
 from __future__ import annotations

@@ -116,8 +116,8 @@ class ShareMetrics:
             for known, response in ((starts, self.starts.ends(remote)), (ends, self.ends.ends(remote))):
                 yield response
                 known |= response.value or {}
-        # A group's start offset can be below the log start offset. It moves past deleted records only when a member
-        # fetches.
+        # A group's start offset can be below the log start offset, because the group moves past deleted records only
+        # when a member fetches.
         lags = (
             (
                 (group_id, place),

@@ -58,7 +58,7 @@ class SourceTenants(NamedTuple):
     def notes(self, image: MetadataImage) -> list[MirrorProblem]:
         """Return a note if tenants or their shared topics may be missing here."""
         if self.are_hidden:
-            text = "cannot list the source's tenants; the login there needs the right describe-configs on the cluster"
+            text = "cannot list the source's tenants; the mirror's login needs describe-configs on the source cluster"
             return [MirrorProblem(text, is_note=True)]
         local = image.tenants
         names = [name for name, shares in self.shares.items() if name not in local or local[name].shares != shares]
@@ -102,7 +102,7 @@ def copy_acls(
     if isinstance(response, RequestFailure) or response.error_code == ErrorCode.SECURITY_DISABLED:
         return []
     if response.error_code:
-        advice = "give the login there the right describe on the cluster, or set sync.acls=false"
+        advice = "allow the mirror's login to describe the source cluster, or set sync.acls=false"
         return [MirrorProblem(f"cannot read the source's ACLs ({error_name(response.error_code)}); {advice}")]
     acls = []
     for row in response.resources:

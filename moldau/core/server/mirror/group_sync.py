@@ -1,10 +1,10 @@
 """Copies the offsets of a source's consumer groups and share groups. Each broker copies the groups it coordinates.
 
-A copied offset may be above the end of the local log, until it is capped when the mirror is promoted.
+A copied offset may be above the end of the local log. Promoting the mirror caps such offsets.
 
-A promotion that is not forced must know that the offsets are complete. It therefore requests a "check", by changing the
-mirror's `check` setting. If a run for that check reports no problem, it has copied all offsets that were committed
-before the setting changed.
+Unless a promotion is forced, it needs proof that all offsets were copied. The promotion therefore changes the mirror's
+`check` setting, which makes each broker copy the offsets again. If a broker then reports no problem, it has copied all
+offsets that were committed before the setting changed.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ class GroupSync:
     def update(self) -> None:
         """Apply new metadata. Abandon the current run if the mirror stops or a local coordinator has moved."""
         config, topic = self._source.config, self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
-        # A new value of the `check` setting requests a complete copy. Adopt that value only once the controller has
-        # reported it, because the controller may not have copied all topics before then.
+        # A new value of the `check` setting requests a complete copy. Take the value from the controller's report, not
+        # from the setting. Until the report shows the new value, some topics may not have been created here.
         self._config = replace(config, check=load_struct(config.metadata_report, SyncReport).check or "")
         leaders = [partition.leader for partition in topic.partitions] if topic else []
         if config.state != MIRRORING or leaders != self._leaders:

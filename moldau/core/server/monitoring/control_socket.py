@@ -7,7 +7,7 @@ each response one line of JSON:
     changed     the partitions whose files no longer match the snapshot
     release     stop keeping the snapshot's files
     begun       record the time at which a backup copied the state of share groups
-    others      how many milliseconds earlier each other broker received `begun`; null if it has not
+    others      per other broker: milliseconds from its `begun` to this broker's, or null if it has had none
     state       diagnostics: threads, tasks, directories, settings without secrets
 """
 

@@ -1,8 +1,8 @@
 """Fast path for a connection that keeps sending single batches to one topic, one request at a time.
 
 Such Produce requests differ only in their correlation id, partition and records. Once the general path has accepted a
-request, it becomes a template. Later requests are compared with the template's bytes instead of being decoded and
-dispatched, which halves the interpreter's work.
+request, that request becomes a template. Later requests are compared with the template's bytes instead of being decoded
+and dispatched, which halves the interpreter's work.
 
 This path only appends. The general path handles any request that differs or would be rejected. The template becomes
 invalid when the dispatch table, the authorizer or the principal changes.

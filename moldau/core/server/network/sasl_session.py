@@ -117,8 +117,8 @@ class SaslSession(ClientSession):
     def _session_expired(self) -> None:
         """Allow only SASL requests, because the client did not re-authenticate in time.
 
-        As in Kafka, earlier requests still get their responses, because the client's SaslHandshake may be queued behind
-        a waiting JoinGroup.
+        As in Kafka, earlier requests still get their responses. The client may be waiting for one, such as a JoinGroup
+        response, before it sends its SaslHandshake.
 
         A waiting Fetch or ShareFetch is the exception. It would deliver records without valid credentials, so the
         connection is closed. A client that re-authenticates in time is not affected, because its fetches end before the

@@ -52,8 +52,8 @@ class SessionLogin:
         ctx = self._ctx
         tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
         if tenant is None:
-            # While a controller starts, its authorizer uses all metadata on disk, even if it is not known to be
-            # committed. The authorizer may therefore know a tenant that this node has not loaded yet.
+            # While a controller starts, its authorizer uses all metadata on disk, including records that may be
+            # uncommitted. The authorizer may therefore know a tenant that this node has not loaded yet.
             if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
                 raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
             self._tenant_id = None

@@ -92,7 +92,7 @@ def _format_marker(config: BrokerConfig) -> str:
 
 
 def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
-    """Write a marker file on another disk, to show that this node has data.
+    """Record that this node has data, in a marker file that is kept outside the data disk.
 
     If the data disk is lost, the marker keeps the node from silently formatting an empty directory.
     """

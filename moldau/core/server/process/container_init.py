@@ -1,8 +1,8 @@
 """A minimal init, for a broker that runs as PID 1 in a container.
 
-PID 1 must reap all orphaned processes, and has no default signal handlers. The broker cannot reap them itself, because
-that would interfere with waiting for its own children. So the process forks. The child runs the broker, and the parent
-forwards signals, reaps orphans, and exits with the broker's status.
+PID 1 must reap all orphaned processes, and has no default signal handlers. The broker cannot reap the orphans itself,
+because that would interfere with waiting for its own children. So the process forks. The child runs the broker, and the
+parent forwards signals, reaps orphans, and exits with the broker's status.
 """
 
 from __future__ import annotations

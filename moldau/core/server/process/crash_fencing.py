@@ -1,4 +1,4 @@
-"""Lets the supervisor fence a crashed broker at once, by sending a last heartbeat in its name.
+"""Lets the supervisor fence a crashed broker at once, by sending a last heartbeat in the broker's name.
 
 Apache Kafka's controller would otherwise wait for the session timeout. Each supervised broker sends the supervisor a
 "note" with the data for that heartbeat: its broker epoch and the address of the active controller.

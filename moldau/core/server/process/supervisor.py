@@ -1,6 +1,6 @@
 """Supervises several broker processes on one machine.
 
-A broker that dies is restarted, and the controller is notified at once. A stop signal stops all of them. If a broker
+A broker that dies is restarted, and the controller is notified at once. A stop signal stops all brokers. If a broker
 fails before it was ever ready, all are stopped, just as a single broker would exit.
 
 The brokers are started with `fork`, which is unsafe once threads or an event loop exist. This module therefore uses
@@ -78,7 +78,7 @@ class _BrokerProcess:
     def report(self, note: str) -> None:
         """Tell the supervisor that this broker is ready. This runs in the child.
 
-        If the broker crashes, the supervisor passes `note` to its `died` callback.
+        If the broker crashes, the supervisor passes `note` to the broker's `died` callback.
         """
         with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
             os.write(self._reports, f"{note}\n".encode())
@@ -116,7 +116,7 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
     """Run all brokers until SIGTERM or SIGINT and return the exit status. No thread may be running.
 
     `say_ready` is called once all are ready. The first broker is stopped last, because the others need its controller.
-    Closing the terminal stops them, as it does a single broker.
+    Closing the terminal also stops all brokers.
     """
     stops = {*STOP_SIGNALS, signal.SIGHUP} if os.isatty(0) else {*STOP_SIGNALS}
     watched = {*STOP_SIGNALS, signal.SIGHUP, signal.SIGCHLD}

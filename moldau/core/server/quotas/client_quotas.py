@@ -250,8 +250,8 @@ class ClientQuotaManager:
     def read(self, who: QuotaIdentity, size: int, held_ms: int, now_ms: int) -> int:
         """Charge a Fetch response and return the throttle time. `held_ms` is the throttle time so far.
 
-        A throttled client's records are neither sent nor charged. The exception is a client that has been idle: it gets
-        its records regardless of their size. Otherwise, a batch larger than the quota would block it forever.
+        A throttled client's records are neither sent nor charged. But a client that has been idle gets its records
+        regardless of their size. Otherwise, a batch larger than the quota could never be fetched.
         """
         limit = self.limit(FETCH, *who)
         if limit is None or held_ms:

@@ -151,9 +151,8 @@ class LeaderUploads:
     def _awaits_removal(self, manifest: Manifest) -> bool:
         """Return whether uploads must wait for the index of event streams to be loaded.
 
-        An event stream may have been deleted before tiering was turned on. Its events must not be uploaded, and only
-        the index shows whether there is such a stream. Raise RemoteError if there is one and the log cleaner has not
-        removed its events yet.
+        An event stream may have been deleted before tiering was turned on. The deleted events must not be uploaded, and
+        only the index shows whether there are any. Raise RemoteError if the log cleaner has not removed them yet.
         """
         log, index = self._log, self._log.stream_index
         if not log.config.conditional or max(self.remote.cleaned_offset, log.start_offset) >= manifest.tiered_at:

@@ -1,8 +1,10 @@
 """Rewrites transaction markers that a leader lost with its disk or in an unclean election.
 
-The coordinator has already finished these transactions, so they would stay open forever and block `read_committed`
-consumers and uploads. A segment is uploaded only after its transactions have ended, so its remote index has their
-outcome. If remote storage lacks the outcome, the transaction is only reported.
+The coordinator has already finished these transactions, so it will not send their markers again. Without a marker, a
+transaction stays open in the log, and blocks uploads and `read_committed` consumers forever.
+
+A segment is uploaded only after its transactions have ended. The segment's remote index therefore shows which
+transactions were aborted. If remote storage lacks the outcome, the transaction is only reported.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class LostMarker(NamedTuple):
 
 
 def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Generator[Job, Any, list[LostMarker]]:
-    """Find lost transaction markers. Such a transaction is open in the local log, but has ended in remote storage.
+    """Find the lost markers of transactions that are open in the local log, but have ended in remote storage.
 
     The leader calls this after it has compared the manifest (the list of remote segments) with its log.
     """

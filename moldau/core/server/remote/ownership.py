@@ -13,9 +13,9 @@ mount point), and not as a new one. A copy of the store contains the claim too, 
 store's URL. A node with a different URL neither uploads nor deletes.
 
 Disk snapshots: a node cannot tell that it was started from a snapshot. The controller therefore regularly commits a
-timestamp (a "stamp") to the metadata, and then writes it into the claim. If the claim has a later stamp than the
-metadata, the cluster was restored. Detecting this takes some minutes, so a node deletes no remote records until there
-is a stamp later than its own start.
+timestamp (a "stamp") to the metadata, and then writes that stamp into the claim. If the claim has a later stamp than
+the metadata, the cluster was restored. Detecting this takes some minutes, so a node deletes no remote records until
+there is a stamp later than its own start.
 """
 
 from __future__ import annotations
@@ -140,8 +140,8 @@ class Ownership:
     def _claimed(self, writer: Writer, stamp: int | None, next_ms: int, _: None, failure: BaseException | None) -> None:
         """Record the result of claiming the remote store in the metadata, and schedule the next attempt.
 
-        After a success, `stamp` is committed too. The next attempt writes that timestamp into the store's ownership
-        file.
+        After a success, the timestamp `stamp` is also committed to the metadata. The next attempt copies `stamp` into
+        the claim, which is the object that identifies the store's owner.
         """
         self._is_claiming = False
         problem = "" if failure is None or isinstance(failure, Conflict | NotOwner | Superseded) else str(failure)

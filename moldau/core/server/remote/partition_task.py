@@ -338,8 +338,8 @@ class PartitionTask:
     def _require_accepted_loss(self, offset: int) -> None:
         """Raise RemoteError unless a leader that lost its local records may continue at `offset`.
 
-        New records would reuse the lost offsets, and a consumer that had read past `offset` would skip them without
-        noticing. So the operator must first accept the loss, by enabling unclean leader election.
+        New records would reuse the lost offsets, and a consumer that had read past `offset` would silently skip the new
+        records. So the operator must first accept the loss, by enabling unclean leader election.
         """
         log, config = self._log, self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:

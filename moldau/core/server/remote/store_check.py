@@ -26,7 +26,7 @@ class StoreCheck:
         """Test the store, unless it has passed before. Raise RemoteError with the first fault.
 
         `is_in_use` means that the cluster already keeps data in this store. In that case, only a failed If-None-Match
-        test raises an error. Other faults are only logged, because Moldau 0.4 accepted them.
+        test raises an error. Other faults are only logged, because Moldau 0.4 accepted stores with such faults.
         """
         with self._lock:
             if self._has_passed:

@@ -50,10 +50,10 @@ class TopicPurge:
         self._is_running = False
         self._retry_ms = 0
         self._delayed = ""  # avoids logging twice that a folder's deletion is delayed
-        # If the controller uses a different store, deleted folders may remain in this node's store. A warning was
-        # already logged for these folders.
+        # If the controller uses a different store, deleted folders may remain in this node's store. This set holds the
+        # folders for which a warning was already logged.
         self._strays: set[str] = set()
-        # When this node first saw each pending deletion. It shows whether the active controller is late with one.
+        # When this node first saw each pending deletion. Used to detect that the active controller is late.
         self._seen_ms: dict[str, int] = {}
         self.problem = ""
 

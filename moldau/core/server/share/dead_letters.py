@@ -1,4 +1,4 @@
-"""Writes the records that a share group has given up on to its dead-letter topic (KIP-1191).
+"""Writes a share group's failed records to the group's dead-letter topic (KIP-1191).
 
 A record is archived only after its dead letter is committed. So a crash can write a dead letter twice, but cannot lose
 one. While the topic cannot be written, the records stay in flight. Delivery from the partition then stops once it
@@ -263,8 +263,8 @@ def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
 def _decode(data: bytes, max_bytes: int) -> tuple[Mapping[int, Record] | str, int]:
     """Decode a batch, and return its records by offset together with the decoding cost in bytes.
 
-    If the batch is malformed or too large, a reason takes the place of the records. Producers can store such batches,
-    and they must not block other dead letters.
+    If the batch is malformed or too large, a reason takes the place of the records. A producer can store such a batch,
+    and that batch must not block other dead letters.
     """
     batch = RecordBatch(data, 0)
     if batch.count * RECORD_OVERHEAD > max_bytes:

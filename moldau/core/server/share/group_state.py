@@ -202,8 +202,9 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
 def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
     """Make a group start at the oldest records of each topic that failed with FENCED_STATE_EPOCH.
 
-    That error means that state with a higher epoch exists. It may be this group's own state, if the group's metadata
-    was lost. Starting at the oldest records ensures that none are skipped.
+    That error means that the share coordinator already has state for this group id, with a higher epoch. So the group
+    may have lost its metadata, and only look new. Starting at the oldest records ensures that the group skips no
+    unfinished record.
     """
     fenced = {topic_id for (topic_id, _), result in results.items() if result.code is ErrorCode.FENCED_STATE_EPOCH}
     names = sorted(image.topics_by_id[topic_id].name for topic_id in fenced if topic_id in image.topics_by_id)

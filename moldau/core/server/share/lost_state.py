@@ -1,9 +1,11 @@
 """Recreates share-partition state that the share coordinator has lost.
 
 A group can list a partition as initialized although the share coordinator has no state for it. This happens when a
-restored `__share_group_state` is older than `__consumer_offsets`. The group's position is then unknown, so it starts at
-the oldest record. Each group is checked after its shard is loaded. All groups are checked again when a share
-coordinator moves, because the election may have been unclean.
+restored `__share_group_state` is older than `__consumer_offsets`. The group's position is then unknown, so the group
+starts at the oldest record.
+
+Each group is checked after its shard is loaded. All groups are checked again when a share coordinator moves, because
+the election may have been unclean.
 """
 
 from __future__ import annotations

@@ -4,8 +4,10 @@ A new leader's log may have lost records that a group had already finished. New 
 wrongly count as finished, so an idle group would show no lag. Only the leader can detect this, by comparing the stored
 state with its log.
 
-The share coordinator therefore keeps notifying each new leader until the leader has read the state. This also helps if
-the partition had no leader when the group's first member joined: the new leader then stores the missing start offset.
+The share coordinator therefore keeps notifying each new leader until the leader has read the state.
+
+The notice also helps if the partition had no leader when the group's first member joined. Such a group has no start
+offset yet, so the new leader stores one.
 """
 
 from __future__ import annotations

@@ -178,8 +178,8 @@ class SharePartition:
         if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
-        # Acquire whole batches on a compacted topic. In a part of a batch, compaction may have removed all records, and
-        # librdkafka never acknowledges a range without records.
+        # Acquire whole batches on a compacted topic. A smaller range of offsets may have no records left after
+        # compaction, and librdkafka never acknowledges an empty range.
         if records.settings.share_acquire_mode == "record_limit" and not partition.log.config.compacted:
             demand = demand._replace(is_strict=True)
         last = records.last_wanted(demand.max_records)
@@ -414,8 +414,8 @@ class SharePartition:
             return min(stored.start_offset, partition.end_offset)
         if max(stored.start_offset, partition.log.earliest_offset) < min(end_offset, partition.log.start_offset):
             return stored.start_offset  # in remote storage, these offsets belong to another epoch
-        # The log has no records of the stored epoch. They were either compacted away, which is harmless, or lost. They
-        # were lost if other records now have their offsets.
+        # The records of the stored epoch are no longer in the log. If their offsets are empty, compaction removed the
+        # records, which is harmless. If other records now have those offsets, the original records were lost.
         others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
         return end_offset if next(others, None) is None else stored.start_offset
 

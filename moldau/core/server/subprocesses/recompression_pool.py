@@ -1,7 +1,7 @@
 """A pool of child processes that validate and recompress record batches, started on demand and stopped when idle.
 
-If a process dies or hangs, its jobs move to another process. If that happens twice while the same job is running, the
-job is rejected, because it may be the cause. All methods run on the event loop.
+If a process dies or hangs, its jobs move to another process. A job that was running during two such failures may be
+their cause, so it is rejected. All methods run on the event loop.
 """
 
 from __future__ import annotations

@@ -245,8 +245,8 @@ class TenantAccount:
     def count_timed(self, size: int, spent_ns: int) -> None:
         """Charge the tenant for the size and measured time of a small Produce request.
 
-        Small requests skip the limit check in `begin()`. They are normally not timed, and are later charged an
-        estimated time. This request is excluded from that estimate, so that it is not charged twice.
+        Small requests skip the limit check in `begin()`. They are normally only counted, and an estimated time is
+        charged for them later. This request was timed, so it is left out of that count to avoid a double charge.
         """
         self.untimed -= 1
         self._granted -= 1

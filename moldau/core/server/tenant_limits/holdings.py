@@ -1,8 +1,8 @@
 """Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
 
-A partition is counted only by its leader. The partition's size is the leader's local bytes from the log start offset
-on, multiplied by the number of replicas. The data on a broker that is down is not measured, so a tenant is not charged
-for stale data that it cannot delete.
+A partition is counted only by its leader. The partition's size is the size of the leader's local log, multiplied by the
+number of replicas. Records below the log start offset do not count. The data on a broker that is down is not measured,
+so a tenant is not charged for stale data that it cannot delete.
 
 Remote bytes count once per partition, as soon as the leader has read the partition's manifest.
 """
@@ -122,7 +122,7 @@ class HoldingsMeter:
         """Return a partition's size tracker, creating it if needed.
 
         After a possible change of leader, the size is ignored for the first `SETTLED_AFTER` measurements. The previous
-        leader's report may still include it.
+        leader's usage report may still include the partition, which would then count twice.
         """
         size = self._sizes.get(partition)
         if size is None:

@@ -1,7 +1,7 @@
-"""Keeps a node without an authorizer out of a cluster with tenants. The node would serve their data to anyone.
+"""Requires an authorizer in a cluster with tenants. A node without one would serve the tenants' data to anyone.
 
-The controller rejects such a node's registration. That is not enough in two cases, so the node also checks itself. A
-voter takes part in the quorum without registering, and a single node is its own controller.
+The controller rejects such a node's registration. The node must also check itself, for two reasons: a voter takes part
+in the quorum without registering, and a single node is its own controller.
 """
 
 from __future__ import annotations

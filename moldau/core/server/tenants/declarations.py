@@ -97,8 +97,8 @@ def declare(
     The arguments `request` and `response` map a field's full path to the kind of name in that field. They override the
     automatic choice.
 
-    The argument `plain` is a space-separated list of fields to pass on unchanged. There, the end of a path is enough,
-    such as "member_id" or "configs.name".
+    The argument `plain` is a space-separated list of fields to pass on unchanged. In that list, the end of a field's
+    path is enough, such as "member_id" or "configs.name".
     """
     api = APIS[schema_of(message).key]
     endings = plain.split()

@@ -4,7 +4,8 @@ The code is generated, like the codecs, because looping over the fields would ta
 request.
 
 A struct is copied before it is changed, because responses may be cached or share lists with the broker's state. The
-top-level message and its lists with names are copied even if nothing changes, so that later code may modify them.
+top-level message is always copied, together with each of its lists that can contain names. Later code may therefore
+modify the message and those lists.
 """
 
 from __future__ import annotations

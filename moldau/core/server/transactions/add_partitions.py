@@ -4,8 +4,9 @@ The caller can also just verify that the partitions were added earlier. A local 
 remote coordinator gets an AddPartitionsToTxn request.
 
 A transaction stores only topic names, which are ambiguous if a topic was recreated. The request therefore also carries
-topic ids, and the coordinator rejects it while its own metadata still has the old topic. Without this check, the
-coordinator would send the transaction marker to the old topic, or drop the marker when it learns of the deletion.
+topic ids. The coordinator rejects the request while the coordinator's metadata still has the old topic. Without this
+check, the coordinator would send the transaction marker to the old topic, or drop the marker when it learns of the
+deletion.
 
 A coordinator that takes over later needs no check. In the metadata log, its election comes after the creation of the
 new topic, so it already knows that topic.

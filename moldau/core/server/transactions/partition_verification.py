@@ -1,9 +1,9 @@
 """Verifies that a partition is part of a transaction before a transactional batch is appended to it.
 
-Once a transaction is open in a partition's log, its batches are appended directly. Its first batch must wait for the
-coordinator. Up to Produce v11, the coordinator verifies that the partition is in the transaction. From v12 (KIP-890),
-it adds the partition. The batch is held until that result is committed, which guarantees that the transaction's marker
-reaches the partition. Later batches of the same producer are held too, to keep their order.
+Once a transaction is open in a partition's log, its batches are appended directly. The transaction's first batch must
+wait for the coordinator. Up to Produce v11, the coordinator verifies that the partition is in the transaction. From v12
+(KIP-890), it adds the partition. The batch is held until that result is committed, which guarantees that the
+transaction's marker reaches the partition. Later batches of the same producer are held too, to keep their order.
 """
 
 from __future__ import annotations

@@ -69,7 +69,8 @@ class GuardedTopic(AsyncTopic):
     def __init__(self, connection: Connection, name: str, *, checked: bool) -> None:
         """Create a topic client that produces to only one kind of broker.
 
-        If `checked` is true, the brokers must check stream versions, as Moldau does. If it is false, they must not.
+        With `checked`, the client accepts only brokers that check stream versions, as Moldau does. Otherwise it accepts
+        only brokers without that check, such as Apache Kafka.
         """
         super().__init__(connection, name)
         self.checked = checked

@@ -195,7 +195,7 @@ class IntentWriter:
         """Raise Interrupted if a partition that was only read has grown since the plan was made.
 
         This check runs after the transaction's own writes. Suppose that two transactions each read a partition that the
-        other writes. This order ensures that at least one transaction detects the conflict.
+        other writes. Both write before they check, so at least one transaction sees the other's write.
         """
         read = [partition for partition in plan.positions if partition not in plan.batches]
         ends = await _all(self._streams.high_watermark(partition, plan.positions[partition]) for partition in read)

@@ -2,9 +2,9 @@
 
 Reads use a local index, and writes use Kafka transactions.
 
-Retention may remove all records of a stream, or the marker that says that it was deleted. The stream's version is then
-known only to processes that had already indexed it. Any other process logs a warning, and starts the stream again at
-version 1.
+Retention may remove all records of a stream, or a deleted stream's deletion marker. The stream's version is then
+known only to processes that had already indexed those records. Any other process logs a warning, and starts the stream
+again at version 1.
 """
 
 from __future__ import annotations

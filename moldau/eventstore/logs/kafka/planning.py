@@ -51,7 +51,8 @@ class Plan:
 def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_of: Callable[[str], int]) -> Plan:
     """Check requests against the index, and plan a transaction with the ones that can be written together.
 
-    The index must have been updated after the requests were made, and after they were last sent.
+    Update the index first. The update must come after the requests were made, and after any earlier attempt to write
+    their events.
     """
     plan = Plan()
     written: set[str] = set()

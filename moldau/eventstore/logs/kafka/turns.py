@@ -1,4 +1,4 @@
-"""Lets writing processes take turns, using the single partition of `TOPIC-turns` as a queue.
+"""Lets processes take turns at writing, using the single partition of `TOPIC-turns` as a queue.
 
 A transaction joins the queue by writing a ticket: a record whose key is its transactional id. The last stable offset
 points to the first ticket whose transaction is still open, so it shows whose turn it is. A waiting process aborts a

@@ -100,7 +100,7 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
     kind = alteration.resource_type
     if kind == ResourceType.BROKER and (ctx.forwarded or ctx.on_controller_listener):
         # A forwarded change was already validated by the broker that it applies to. A change that was sent directly to
-        # the controller is not validated, because that broker may be down.
+        # the controller is not validated, because the affected broker may be down.
         return None
     if kind == ResourceType.BROKER:
         config, view = ctx.config, ctx.config_view

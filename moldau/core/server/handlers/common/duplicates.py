@@ -12,7 +12,8 @@ DUPLICATES_MAX = 10
 def limit_duplicates(names: Collection[Hashable]) -> None:
     """Raise CloseConnection if `names` has more than `DUPLICATES_MAX` duplicates.
 
-    Call it where a short name has a large result, so that a small request cannot cause gigabytes of response.
+    Call this in a handler that returns a large result for each name. Otherwise, a small request that repeats a name
+    could cause a response of several gigabytes.
     """
     if len(names) > DUPLICATES_MAX and len(names) - len(set(names)) > DUPLICATES_MAX:
         raise CloseConnection(f"too many duplicates in a request: {len(names)} names, {len(set(names))} distinct")

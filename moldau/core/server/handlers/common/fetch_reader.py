@@ -433,8 +433,8 @@ class FetchReader:
             if epoch == part.last_fetched_epoch and offset <= end_offset:  # otherwise the follower's log has diverged
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
-        # The follower is ahead of this leader's disk. Both received these records from the previous leader, but this
-        # broker has not written them yet.
+        # The follower has records that this leader has not written to disk yet. That is possible because both brokers
+        # received the records from the previous leader.
         elif log.written_offset < offset <= log.end_offset:
             self.offset_unrecorded = True
         return None

@@ -1,8 +1,8 @@
 """Fast path for a caught-up follower's fetch when only one partition is being written to.
 
-Every acks=all record causes one such fetch from each follower. The general Fetch code reads the partition twice for
-each of them, and creates a dozen objects. If a fetch does not meet the conditions of the fast path, the general code
-handles it and gives the same response.
+Every acks=all record causes one such fetch from each follower. The general Fetch code reads the partition twice per
+fetch, and creates a dozen objects. If a fetch does not meet the conditions of the fast path, the general code handles
+it and gives the same response.
 """
 
 from __future__ import annotations

@@ -154,8 +154,8 @@ class IncrementalFetchReader:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        # The follower's offset could not be recorded yet, and an incremental fetch does not repeat an unchanged offset.
-        # So the offset that the session has stored is recorded later.
+        # The follower's fetch offset could not be recorded yet. The follower will not send an unchanged offset again,
+        # so a later fetch must record the offset from the session's copy.
         if reading.offset_unrecorded:
             session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)

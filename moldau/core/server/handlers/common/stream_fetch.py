@@ -13,7 +13,7 @@ If the wait times out, only the affected queries get an error. Once the request 
 queries get no result.
 
 On a tiered topic, a query stops at the first batch that is neither local nor downloaded. A query that is left without
-any batch gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error. It does not delay the other queries. A request
+any batch gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error. Such a query does not delay the others. A request
 waits only for the download of its very first batch.
 """
 

@@ -73,8 +73,8 @@ def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> A
 def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequest, serve: Serve) -> Any:
     """Serve one page of DescribeTopicPartitions, sorted by the tenant's topic names.
 
-    The broker's handler sorts by full names, which include the owner's prefix. That order differs if other tenants
-    share topics with this tenant.
+    The broker's handler sorts by full names, which include the owner's prefix. The two orders can differ if other
+    tenants share topics with this tenant.
     """
     cursor, asked = request.cursor, {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):

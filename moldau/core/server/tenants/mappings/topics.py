@@ -35,7 +35,7 @@ READ_ONLY = "Topic '{}' is shared by another tenant and can only be read."
 
 
 def _create_if_allowed(scope: TenantScope, request: CreateTopicsRequest, serve: Serve) -> Any:
-    """Serve a tenant's CreateTopics. Reject restores, and the names of topics that another tenant shares with it."""
+    """Serve a tenant's CreateTopics. Reject a restore from remote storage, or a name that a shared topic has taken."""
     rejected: dict[str, tuple[ErrorCode, str]] = {}
     for topic in request.topics:
         if topic.name in scope.tenant.shares:
