@@ -161,7 +161,7 @@ def _report(error: Exception, *, to_log: bool) -> int:
 def _bug(error: Exception, *, to_log: bool) -> CliError:
     """Describe an unexpected exception in one line, with its source location.
 
-    `to_log` means that standard error is a broker's log. The full traceback is then written to it.
+    `to_log` means that standard error is a broker's log. The full traceback is then written to that log.
     """
     import traceback
 
@@ -181,8 +181,8 @@ def main() -> None:
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - stays open until the process exits
     if isinstance(raw := getattr(sys.stdout, "buffer", None), io.RawIOBase):
-        # Add a buffer, which retries partial writes. With PYTHONUNBUFFERED there is none, so output would be lost
-        # silently if a signal or a full disk cut a write short.
+        # Add a buffer, which retries partial writes. With PYTHONUNBUFFERED, stdout has no buffer, so output would be
+        # lost silently if a signal or a full disk cut a write short.
         stream = sys.stdout
         sys.stdout = io.TextIOWrapper(io.BufferedWriter(raw), stream.encoding, stream.errors, line_buffering=True)
     sys.exit(run(sys.argv[1:]))

@@ -1,4 +1,4 @@
-"""Finds and hides the secrets in a connector's config, and restores them when a client submits it again.
+"""Finds and hides the secrets in a connector's config, and restores them when a client sends the config back.
 
 This module does no I/O. The worker's REST API, `moldau apply`, `moldau export` and the console use it. A config
 provider reference is not a secret. The argument `passwords` names the settings that a connector declares as secret.

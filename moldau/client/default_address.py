@@ -25,7 +25,7 @@ def warn_of_default_address(subject: str) -> None:
     if servers and not any(map(_is_default, servers.split(","))):
         logger.warning(
             "%s has no address, so it connects to localhost:%d, although MOLDAU_BOOTSTRAP is %s. To use that cluster, "
-            'create it with bootstrap_servers=os.environ["MOLDAU_BOOTSTRAP"]',
+            'pass bootstrap_servers=os.environ["MOLDAU_BOOTSTRAP"]',
             subject,
             DEFAULT_PORT,
             servers,

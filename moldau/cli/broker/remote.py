@@ -275,7 +275,7 @@ def _from_chosen(histories: list[History], name: str | None) -> list[History]:
     """Return the history named by --history and all later ones.
 
     A history is a series of abandoned segments, for example from before another cluster took over the bucket. If there
-    are several histories, the name is required. For a missing or unknown name, list them and raise CliError.
+    are several histories, the name is required. For a missing or unknown name, list the histories and raise CliError.
     """
     names = [history.name for history in histories]
     if name in names:

@@ -81,9 +81,9 @@ def restore_all(
 
 
 def _choose(catalog: Catalog, topics: list[StoredTopic], *, include_deleted: bool) -> StoredTopic | None:
-    """Choose which of a bucket's topics with the same name to restore. Return None if none qualifies.
+    """Choose the topic to restore among `topics`, which all have the same name. Return None if none qualifies.
 
-    A deleted topic qualifies only with `include_deleted`, and only if all of them are deleted. Raise CliError if
+    A deleted topic qualifies only with `include_deleted`, and only if all of `topics` are deleted. Raise CliError if
     several qualify.
     """
     chosen = [topic for topic in topics if not catalog.purge_time(topic)] or (topics if include_deleted else [])
@@ -172,8 +172,8 @@ def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
     """Raise CliError if the user belongs to a tenant, or if the topic's tenant is not known to exist.
 
-    A tenant's user cannot restore a topic, because the broker would add the tenant's prefix to its name. The topic's
-    tenant must exist first, because a tenant cannot be created once topics with its prefix exist.
+    A tenant's user cannot restore a topic, because the broker would add the tenant's prefix to the topic's name. The
+    topic's tenant must exist first, because a tenant cannot be created once topics with its prefix exist.
     """
     with BrokerPool(connection) as brokers:
         user_tenant, tenants = own_tenant(brokers), visible_tenants(brokers)

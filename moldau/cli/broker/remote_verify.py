@@ -92,8 +92,8 @@ def missing_topics(catalog: Catalog, logs: LeaderLogs) -> Iterator[str]:
 def verify_partitions(catalog: Catalog, topic: StoredTopic, logs: LeaderLogs) -> Iterator[tuple[int, Findings]]:
     """Verify each partition of the topic in the bucket, and yield its number and its findings.
 
-    A partition is also verified if its leader reports remote records. The bucket's manifests may not count such a
-    partition, because they can be older than the partition.
+    The partition count in the bucket's manifests can be outdated. So any further partition is verified too, if its
+    leader reports remote records.
     """
     only_remote = logs.of(topic)
     for partition in sorted({*range(topic.partitions), *(index for index in only_remote if only_remote[index])}):

@@ -243,14 +243,14 @@ class JoiningNode:
             raise CliError(
                 f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but that "
                 "was since removed from the node's configuration",
-                hint=f'set it again, or for the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
+                hint=f'set it again. To get the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
             )
 
     def _check_format_markers(self) -> None:
         """Raise CliError if the data directory is empty although a marker file shows that the node had data.
 
         Each marker file is named after a node id. If node.id is not set, this node's id was lost with its data
-        directory. The marker file of any node then causes the error.
+        directory. Any marker file could then be this node's, so any marker file causes the error.
         """
         folder = self._own.get(MARKER_DIRECTORY)
         if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):

@@ -73,7 +73,7 @@ def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> 
         except KafkaException as error:
             raise CliError(
                 f"topic {name} may have replicas on node {node}, but cannot be described: {error_text(error)}",
-                hint="run this command as a user with the right Describe on all topics",
+                hint="run this command as a user with Describe permission on all topics",
             ) from None
 
 

@@ -139,7 +139,7 @@ def former_max_id(connection: Connection) -> int:
     try:
         return max(_listed_ids(connection, DEPARTED, MAX_ID), default=0)
     except MoldauError as error:
-        hint = "you need the right DescribeConfigs on the cluster"
+        hint = "you need DescribeConfigs permission on the cluster"
         raise CliError(f"the ids of former nodes cannot be read: {error_text(error)}", hint=hint) from None
 
 
@@ -166,7 +166,7 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
             try:
                 sources[node] = broker_config_sources(brokers, node)
             except MoldauError as error:
-                hint = "check that the node is reachable, and that you have the right DescribeConfigs on the cluster"
+                hint = "check that the node is reachable, and that you have DescribeConfigs permission on the cluster"
                 raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
     effective = compare(comparable_configs(sources), hiding_nodes(sources))
     for static, default, per_broker, _ in sources.values():
@@ -210,7 +210,7 @@ def missing_rack_problem(members: ClusterNodes) -> str | None:
 
 
 def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSecurity:
-    """Return the security settings for a new node, copied from the running broker that reveals the most.
+    """Return the security settings for a new node, copied from the running broker with the most listeners.
 
     Raise CliError if no broker's settings can be read.
     """
@@ -462,7 +462,7 @@ def _unregister(connection: Connection, node: int) -> None:
             raise
         raise CliError(
             f"node {node} stays registered, because it still has replicas; they are new, or ACLs hide them from you",
-            hint=f"{AGAIN}, as a user with the right Describe on all topics",
+            hint=f"{AGAIN}, as a user with Describe permission on all topics",
         ) from None
     if node in read_until(lambda: nodes(connection).brokers, lambda known: node not in known, connection.timeout_s):
         raise CliError(f"node {node} has registered again", hint=AGAIN)

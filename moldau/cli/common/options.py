@@ -112,8 +112,8 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the connection options to a command, without defaulting to the broker of this folder's `moldau up`.
 
-    This is for commands that may find a cluster's address in the user's program or files. Such a command falls back to
-    that broker itself if it finds no address there.
+    This is for commands that may find a cluster's address in the user's program or files. If such a command finds no
+    address, the command must choose the broker of `moldau up` explicitly.
     """
     return client_overrides(connection_options_without_x(command, finds_platform=False))
 

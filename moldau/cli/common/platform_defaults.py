@@ -2,9 +2,9 @@
 
 The defaults apply only if the user has not chosen a cluster. Two rules protect the platform's login:
 
-- It is never mixed with the user's security settings. If the user gives any, the platform supplies only its address,
-  protocol and certificate authority.
-- It is withheld from a command that might send it to an address outside the platform.
+- The login is never mixed with the user's security settings. If the user gives any, the platform supplies only its
+  address, protocol and certificate authority.
+- The login is withheld from a command that might send it to an address outside the platform.
 
 Commands that only read a broker's files, such as `backup`, also default to the platform's data directory.
 """

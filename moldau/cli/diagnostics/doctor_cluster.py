@@ -397,8 +397,8 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
 def skew(after_ms: float, took_ms: float) -> CheckResult:
     """Check the difference between the broker's clock and this machine's.
 
-    The estimate comes from one produce request, which took `took_ms`. `after_ms` is the broker's timestamp for the
-    record minus the local time at which the request began.
+    The estimate comes from one produce request, which took `took_ms`. `after_ms` is the time from the start of that
+    request, by this machine's clock, to the record's timestamp, by the broker's clock.
     """
     off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
     size_ms = abs(off_ms)

@@ -1,7 +1,7 @@
 """Finds all missing package extras of a platform at once.
 
-Each service of the platform reports only its first missing package. Without this module, the user would discover them
-one at a time.
+Each service of the platform reports only its first missing package. Without this module, the user would discover the
+missing packages one at a time.
 """
 
 from __future__ import annotations

@@ -173,7 +173,7 @@ def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
     """Flatten a connector's table to its settings.
 
     In TOML, `transforms` cannot be both a list of names and a table of settings. The list is therefore derived from the
-    names of the subtables, in their order. The same applies to `predicates`.
+    names of the subtables, in their order. The list `predicates` is also derived from its subtables.
     """
     lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
     return lists | texts(table, where)
@@ -219,7 +219,7 @@ def without_sections(name: str, document: Mapping[str, Any], sections: Sequence[
 def other_sections(name: str, document: Mapping[str, Any], only: Sequence[str]) -> list[str]:
     """Return the names of the sections that --only leaves out. Raise ConfigError if it names a missing section.
 
-    The broker and the general settings always stay. A connector also keeps its worker.
+    The broker and the general settings always stay. If --only names a connector, the section [connect] stays too.
     """
     kinds = {_split_section(name, document, "--only", section)[0] for section in only}
     kept = {*only, PartKind.BROKER, *([PartKind.CONNECT] if "connectors" in kinds else [])}

@@ -136,9 +136,10 @@ class PlatformRun:
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        """Print `ready` with the addresses once no part delays it, and again whenever they change.
+        """Wait for the platform's parts to start, then print `ready` and the addresses.
 
-        Before that line, warn about each part that cannot work yet. This coroutine runs until it is cancelled.
+        Before that line, warn about each part that cannot work yet. Print the line again whenever an address changes.
+        This coroutine runs until it is cancelled.
         """
         announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
         while (

@@ -1,6 +1,7 @@
 """Builds the report for `moldau status`. This code runs inside `moldau up`.
 
-A *part* is a process that `moldau up` runs. Its row combines the state of the process with the status that it reports.
+A *part* is a process that `moldau up` runs. Its row combines the state of the process with the part's own status
+report.
 """
 
 from __future__ import annotations

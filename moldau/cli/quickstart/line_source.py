@@ -6,7 +6,8 @@ the newline:
 
     moldau.file.position: 801-3c2a1-1024-9f8e7d6c 52110 52187
 
-If the topic has lines without source offsets, the offsets are recovered from these headers and quickstart.json.
+If the topic has lines but the connector has stored no source offsets, the file positions are recovered from these
+headers and quickstart.json.
 """
 
 from __future__ import annotations

@@ -105,7 +105,8 @@ class InputLineParser:
         self._has_key_schema = bool(shape.encode_key and shape.encode_key.has_schema)
         self._has_value_schema = bool(shape.encode_value and shape.encode_value.has_schema)
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
-        # Drop the schema id header of data that is encoded again. Readers would prefer it to the new id in the data.
+        # Drop the schema id header of data that is encoded again. Readers would otherwise use the header's old id
+        # instead of the new id in the data.
         self._stale_headers = {
             header_name(is_key=is_key)
             for is_key, encoder in ((True, shape.encode_key), (False, shape.encode_value))
@@ -181,7 +182,7 @@ class InputLineParser:
             raise InvalidLine("is not a record", _RECORD) from None
 
     def _with_origin(self, source: object, key: bytes | None, value: bytes | None, headers: _Headers) -> _Headers:
-        """Return the headers, with the original topic of the copied key and value added.
+        """Return the record's headers, plus headers that name the topic from which the key and value were copied.
 
         If this command encodes the key or value with a schema, that data is no longer a copy. The header with its
         original topic is then removed.

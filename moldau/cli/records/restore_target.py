@@ -3,8 +3,8 @@
 Records keep their partitions and timestamps if the topic allows that. Otherwise a warning is printed. A missing topic
 is created with the partition count, replication factor and settings of the backup.
 
-Each input line has the field `restore`, with the partition count of the backed-up topic. In the first line, it also has
-the topic's settings and replication factor.
+Each input line has the field `restore`, with the partition count of the backed-up topic. In the first line, that field
+also has the topic's settings and replication factor.
 """
 
 from __future__ import annotations

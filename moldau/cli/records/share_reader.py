@@ -1,8 +1,8 @@
 """Reads the records for `moldau consume --share-group`. The caller prints them.
 
 A record is accepted only after it was printed. librdkafka always acquires whole batches, so it may get more records
-than -n asks for. These extra records are printed too. Releasing them would count as a delivery, so a few runs would use
-up the delivery attempts of records that nobody has seen.
+than -n asks for. These extra records are printed too. A released record has still used one delivery attempt. If the
+extra records were released, a few runs could use up their attempts before anyone had seen them.
 
 If the output is a pipe, the program at its other end may stop or be slow. The next batch is therefore acquired only
 after that program has read the previous batch.

@@ -213,7 +213,7 @@ def _connector_file(
         "group.id": settings.group,
         "bootstrap.servers": ",".join(sorted(server.strip() for server in connection.bootstrap.split(","))),
     }
-    # The tenant is normally part of the default file name too. Older releases had no tenants, and left it out. If a
+    # The default file name normally depends on the tenant too. Older releases computed the name without a tenant. If a
     # file with that older name exists, keep using it.
     if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
         worker["tenant"] = connection.tenant

@@ -82,8 +82,8 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     key_password = connection.settings.get("ssl.key.password", "")
     tls = ReloadingCertificate(flags["certificate"], key_password).context if flags["certificate"] else None
     rules = masking.read(flags["masking"]) if flags["masking"] else masking.MaskingRules()
-    # Remove the operator's registry credentials, so that the port's users cannot query with them. `LoginTarget` does
-    # the same for the broker credentials.
+    # Remove the operator's registry credentials, so that the port's users cannot query with them. `LoginTarget` removes
+    # the operator's broker credentials.
     settings = {key: text for key, text in connection.settings.items() if not is_serializer_setting(key)}
     registry = connection.settings.get("schema.registry.url", registry).partition(",")[0]
     target = LoginTarget("", replace(connection, settings=settings), registry)

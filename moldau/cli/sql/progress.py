@@ -19,7 +19,7 @@ _CLEAR_LINE = "\r\x1b[K"
 def query_with_progress(database: Database, statement: str) -> Result:
     """Run a statement and return its result, showing its progress on a terminal.
 
-    Ctrl-C cancels the statement. KeyboardInterrupt is raised only when the database is ready for the next one.
+    Ctrl-C cancels the statement. KeyboardInterrupt is raised only when the database is ready for the next statement.
     """
     started_s, is_shown = time.monotonic(), False
     with ThreadPoolExecutor(1, "query") as executor:

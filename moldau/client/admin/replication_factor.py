@@ -1,7 +1,8 @@
 """Chooses the replication factor of Moldau's own topics: offsets, state, events, schemas and dead letters.
 
-Kafka's default is one replica, so losing one disk would lose such a topic. The factors are tried in turn, because only
-the controller knows how many brokers can take a replica: clients cannot see which are fenced or cordoned.
+Kafka's default is one replica, so losing one disk would lose such a topic. Callers try several replication factors
+until the controller accepts one. Only the controller knows how many brokers can take a replica: clients cannot see
+which are fenced or cordoned.
 """
 
 from __future__ import annotations

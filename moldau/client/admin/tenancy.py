@@ -20,9 +20,10 @@ def own_tenant(brokers: BrokerPool) -> str:
     """Return the tenant of the logged-in user, or an empty string if the user has none.
 
     A tenant's user sees exactly one tenant in the list of tenants, but so does the administrator of a cluster with one
-    tenant. To tell them apart, this function asks for that tenant's id. The user belongs to the tenant in two cases:
+    tenant. To tell these two users apart, this function asks for that tenant's id. The user belongs to the tenant in
+    two cases:
 
-    - The request is denied. Any other user may list tenants only with the right to describe them.
+    - The request is denied. A user outside all tenants who may list tenants may always describe them too.
     - The id equals the cluster id, because the broker shows a tenant's users their tenant's id as the cluster id.
 
     Raise Unreachable or LoginFailed if the broker cannot be asked.

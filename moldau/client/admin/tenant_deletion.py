@@ -2,7 +2,8 @@
 
 1. The tenant is suspended and marked as deleting. The brokers then abort its transactions, and delete its groups and
    transactional ids.
-2. Its topics are deleted. Other tenants lose their shared access to them, and their offsets in them.
+2. Its topics are deleted. Other tenants lose access to the topics that were shared, and lose their committed offsets
+   for those topics.
 3. The tenant is deleted. The controller also removes its users, tokens, ACLs, quotas and group configs, so a later
    tenant with the same name inherits none of them.
 

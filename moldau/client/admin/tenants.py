@@ -6,7 +6,7 @@ rejection raises KafkaError, and an unknown tenant raises NotFound.
 A tenant is a config resource of type 127, managed with IncrementalAlterConfigs, DescribeConfigs and
 ListConfigResources. The controller cannot see groups and transactional ids. Before the client creates a tenant, it
 therefore checks that no group or transactional id has the tenant's prefix. Before it deletes a tenant, it waits until
-they are removed.
+the tenant's groups and transactional ids are removed.
 """
 
 from __future__ import annotations

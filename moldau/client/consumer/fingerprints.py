@@ -29,7 +29,7 @@ class RecordIdentity(NamedTuple):
 
 
 def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_delivered: bool = True) -> str:
-    """Return a hash of a record as 16 hexadecimal digits. It is stored, so the formula must not change.
+    """Return a hash of a record as 16 hexadecimal digits. The hash is stored, so the formula must not change.
 
     `is_delivered` is False for a transaction marker or an aborted record. It is part of the hash because a committed
     record can become an aborted one: restoring a backup aborts the transactions that were open when the backup was

@@ -2,7 +2,7 @@
 
 A recreated topic is detected by its new id. Lost records are detected by leader epochs (KIP-320). After a restore from
 a backup, a failover to a mirror or an unclean election, new records have a higher epoch. The leader then reports where
-the reader's epoch ends.
+the reader's epoch ends. If that end is before the stored offset, the log has lost records that the reader had read.
 
 Epochs are not enough in three cases: a restored disk snapshot reuses epochs, a restore has aborted a transaction, or
 the reader has stored no epoch. For these cases, the check compares a hash (fingerprint) of the last record read.
@@ -88,7 +88,7 @@ def compare_position(position: ReaderPosition, log: LogFacts) -> PositionCheck:
     if log.end_offset < position.offset:
         return PositionCheck(PositionState.DIVERGED)
     if log.record is None:
-        # If the log lacks the reader's epoch, the position is only unconfirmed. Nothing need be lost, because
+        # If the log lacks the reader's epoch, the position is only unconfirmed. That does not prove a loss, because
         # compaction can remove all records of an epoch.
         has_epoch = log.epoch_end is not None and log.epoch_end[0] == position.epoch
         return PositionCheck(PositionState.SAME, is_confirmed=has_epoch)

@@ -19,8 +19,8 @@ _REJECTIONS = (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, ErrorCode.PO
 def group_problems(connection: Connection, changes: Sequence[PlannedChange]) -> list[str]:
     """Validate the planned changes to group configs, and return the error messages.
 
-    If the same plan creates or changes a group's dead-letter topic, the broker cannot validate that topic yet. Its
-    planned configs are checked here instead.
+    If the same plan creates or changes a group's dead-letter topic, the broker cannot validate that topic yet. The
+    topic's planned configs are checked here instead.
     """
     planned = {change.key.name for change in changes if change.key.kind in (TOPIC, SETTING)}
     groups: dict[str, list[PlannedChange]] = {}

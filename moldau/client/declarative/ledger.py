@@ -72,11 +72,11 @@ class Ledger:
 
     @cached_property
     def topic(self) -> str:
-        """The topic that records which items this set of files has created.
+        """The name of the ledger topic, which lists the items that this set of files has created.
 
         A named set normally has its own topic. If that topic is missing or hidden from the user, the default set's
-        topic is used in two cases: version 0.2 stored the named set there, or the user has access only to the default
-        set's topic. The lookup can raise Unreachable or KafkaException.
+        topic is used in two cases: Moldau 0.2 has already stored this set's items in the default topic, or the user has
+        access only to the default set's topic. The lookup can raise Unreachable or KafkaException.
         """
         dedicated = topic_of(self._set)
         if dedicated == NAME or self._is_visible(dedicated):

@@ -37,8 +37,8 @@ def held_by_mirrors(
 def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> list[str]:
     """Return a note for each mirror that conflicts with the plan.
 
-    A mirror conflicts if it selects a topic that is about to be created in this cluster, or if the files still declare
-    it although its topics were already made writable (promoted).
+    A mirror conflicts if it selects a topic that is about to be created in this cluster. A promoted mirror, whose
+    topics are already writable, conflicts if the files still declare that mirror.
     """
     notes = [
         f"{key} is promoted, and copies nothing; {restart_advice(key.name)}"

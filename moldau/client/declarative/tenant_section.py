@@ -7,8 +7,8 @@
     topic-max = {"retention.ms" = 604800000}
     shares = [{topic = "orders", with = "blue", as = "red-orders"}]
 
-A share gives another tenant read access to a topic. A file declares it under the tenant that owns the topic.
-Internally, it is keyed by the tenant that reads the topic.
+A share gives another tenant read access to a topic. A file declares the share under the tenant that owns the topic.
+Internally, the share is keyed by the tenant that reads the topic.
 """
 
 from __future__ import annotations

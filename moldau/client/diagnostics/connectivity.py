@@ -90,8 +90,8 @@ def _check_quorum(connection: Connection) -> NoQuorum | None:
 def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDirUnwritable | None:
     """Probe the cluster for a failure that waiting does not fix. Return it as an exception, or None.
 
-    There are two such failures: a disk is full or has failed, or the cluster responds but none of the probed brokers is
-    reachable at its advertised address. A restarting broker does not count.
+    One such failure is a full or failed disk. The other is a cluster that responds at its bootstrap address, but at
+    none of the advertised addresses that were probed. A restarting broker does not count.
     """
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:

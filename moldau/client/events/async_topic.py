@@ -192,7 +192,8 @@ class AsyncTopic:
     async def _ask_first(self, first: Address | None, request: Any, response: type[R]) -> R:
         """Send a request to one broker after another, starting with `first`, and return the first response.
 
-        The next broker is asked after a short delay, because a frozen broker accepts connections but never responds.
+        If a broker has not responded after a short delay, the next broker is asked too. A frozen broker accepts
+        connections but never responds.
         """
         bootstrap = [split_address(server) for server in self._connection.bootstrap.split(",")]
         left = list(dict.fromkeys([*([first] if first else []), *bootstrap, *self.brokers]))

@@ -102,8 +102,8 @@ class TransactionalProducer:
         """Write a batch in the current transaction with acks=all, and return its base offset.
 
         The batch must not have a producer id yet. Pass an open `topic` to write there instead of to the producer's own
-        topic. The constructor's `admit` callback is then not called. A rejected batch raises ProduceError. After any
-        error, the caller must abort the transaction.
+        topic. The constructor's `admit` callback is called only for the producer's own topic. A rejected batch raises
+        ProduceError. After any error, the caller must abort the transaction.
         """
         if not self.is_ready and not self._partitions:
             await self.init()

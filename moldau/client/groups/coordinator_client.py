@@ -1,4 +1,4 @@
-"""Sends `Admin`'s requests about one group to its coordinator, in our own codec.
+"""Sends `Admin`'s requests about one group to the group's coordinator, in our own codec.
 
 librdkafka's admin client is avoided, because it crashes the process in two cases. The first is a FindCoordinator
 response that arrives after the call has timed out. The second is a NOT_COORDINATOR error from OffsetFetch, which

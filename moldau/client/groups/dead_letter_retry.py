@@ -1,4 +1,4 @@
-"""Writes the failed jobs in a share group's dead-letter topic back to their original partitions.
+"""Reads failed jobs from a share group's dead-letter topic, and writes them back to their original partitions.
 
 The progress is stored as the committed offsets of a consumer group on the dead-letter topic. An offset is committed
 only after its job is written, so a crash can queue a job twice but cannot lose one.
@@ -124,8 +124,8 @@ class DeadLetterRetry(ExitStack):
             if stored is None and has_run:  # the partition was added after the last run
                 stored = RetryProgress(0, description.id)
             start = self._start(key, description.id, stored, starts[key], end)
-            # After an offset reset, the progress has no leader epoch. Take it from the previous record, because the
-            # next run needs the epoch to detect a truncation.
+            # After an offset reset, the progress has no leader epoch. Take the epoch from the previous record, because
+            # the next run needs the epoch to detect a truncation.
             if start.epoch is None and start.offset > starts[key]:
                 for previous in self._read(letters, key, start.offset - 1, start.offset):
                     start = start.after(start.offset - 1, previous.leader_epoch())

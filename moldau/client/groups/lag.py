@@ -288,8 +288,8 @@ def unfinished_records(
     """Return a share group's lag in one partition. `offsets` runs from the group's start offset to the log end.
 
     The result is the smaller of two upper bounds. The count from `scan` includes records that are already finished. The
-    broker's `share_lag` includes offsets without a record that the group has not reached yet. If both may be too high,
-    the result is marked as inexact.
+    broker's `share_lag` counts every offset that the group has not reached yet, even an offset without a record. If
+    both bounds may be too high, the result is marked as inexact.
     """
     after_start = scan.count(offsets.stop, with_aborted=with_aborted is not False)
     if share_lag is None:

@@ -5,8 +5,8 @@ the committed offset therefore holds the topic's id, and each leader epoch with 
 
     TOPIC_ID EPOCH@OFFSET EPOCH@OFFSET ...
 
-Earlier epochs are stored too, because the leader's log may lack the last epoch that was read. The two logs then diverge
-no later than where that epoch began.
+Earlier epochs are stored too, because the leader's log may lack the last epoch that was read. The progress is then
+valid at most up to the offset at which that missing epoch began.
 """
 
 from __future__ import annotations

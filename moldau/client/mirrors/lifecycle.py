@@ -95,8 +95,8 @@ def conflict_reasons(status: MirrorStatus) -> dict[str, str]:
 def delete_conflicts(control: ClusterMirrorControl, topics: Collection[str]) -> dict[str, dict[str, str]]:
     """Delete local topics that conflict with the source cluster, so that the mirror copies them again.
 
-    Return each topic's local configs, which the mirror will not restore. First confirm that the source still has all
-    these topics. If that fails, delete nothing and raise MoldauError.
+    Unless the source confirms that it still has all these topics, delete nothing and raise MoldauError. Return each
+    deleted topic's local configs, which the mirror will not restore.
     """
     config, cluster = mirror_config(mirror_settings(control.brokers, control.name)), Admin(control.connection)
     if excluded := [topic for topic in topics if not selects(config, topic)]:

@@ -56,8 +56,9 @@ def promote(control: MirrorControl, *, force: bool, quiet_s: float = QUIET_S) ->
     status = control.status()
     forced = {"forced": "true"} if force else {}
     if status.state == MIRRORING:
-        # Store a hash of the complete copy's end offsets in the request that stops the mirror. If the promotion is
-        # interrupted, the next attempt can still check whether more records arrived before the stop.
+        # Once the copy is complete, stop the mirror and store a hash of the end offsets, in one request. If the final
+        # offsets have another hash, more records arrived before the stop. The stored hash makes this check possible
+        # even after an interrupted promotion.
         settings = forced or {"complete.digest": _digest(_wait_for_quiet_source(control, quiet_s))}
         control.alter({"state": STOPPING, **settings})
     status = wait_for_status(control, _unsealed)

@@ -74,7 +74,8 @@ def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, G
 def internal_by_name(topics: Collection[TopicDescription]) -> set[str]:
     """Return Moldau's internal topics, for a caller that does not know the groups.
 
-    A suffix such as `-changelog` counts only if another topic shows that a program, worker or store has that name.
+    A suffix such as `-changelog` is not enough. Another topic must show that the rest of the name belongs to a program,
+    worker or store.
     """
     names = {topic.name for topic in topics}
     programs = {name.removesuffix(MANIFEST_SUFFIX) for name in names if name.endswith(MANIFEST_SUFFIX)}

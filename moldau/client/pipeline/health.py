@@ -153,7 +153,7 @@ def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
     """Return a node's inputs with unprocessed records. Without progress on these inputs, the node counts as blocked.
 
     A process may be down, or starting with an unknown lag. It is then unknown whether records are waiting. Such a node
-    gets a placeholder input, so that it is reported even without lag.
+    gets a placeholder input, so that the node can count as blocked even without lag.
     """
     # Idle nodes need not make progress. The exception is a program or sink whose group has no members: the process may
     # be hanging, which would have caused its removal from the group.

@@ -1,7 +1,7 @@
 """Stores the last report of a failed program or projection, as `$MOLDAU_STATUS_DIR/PORT.json`.
 
-The file is named after the HTTP port, the only identifier that both the process and its observers know. It is replaced
-by a rename and is not synced, because losing it only loses the explanation of a failure.
+The file is named after the HTTP port, the only identifier that both the process and its observers know. The file is
+replaced by a rename and is not synced, because losing it only loses the explanation of a failure.
 """
 
 from __future__ import annotations

@@ -173,8 +173,8 @@ class ProgramReport(msgspec.Struct, frozen=True):
         def is_shown(topic: str) -> bool:
             """Return whether the user may see a topic's name.
 
-            The names of a join's internal topics contain the joined topic's name, so they are hidden together with that
-            topic.
+            The names of a join's internal topics contain the joined topic's name, so hiding the joined topic also hides
+            those internal topics.
             """
             return topic not in hidden and not any(f"-{joined}-" in topic for joined in hidden & {*self.joined_topics})
 

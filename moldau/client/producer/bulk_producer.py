@@ -2,7 +2,7 @@
 
 It exists for speed: librdkafka needs a call and several objects per record, which costs more than reading a line of a
 file. Encoding whole batches makes such sources about twice as fast. The producer does not recover from failures.
-Instead, the caller produces the uncommitted records again with librdkafka. It blocks and is not thread-safe.
+Instead, the caller produces the uncommitted records again with librdkafka. The producer blocks and is not thread-safe.
 """
 
 from __future__ import annotations
@@ -217,8 +217,8 @@ class BulkProducer:
         The caller may abort the transaction only if the result is True. Otherwise a batch could reach a broker after
         the abort marker. That batch could leave a hanging transaction, or become part of the next transaction.
 
-        After False, the transaction is aborted later, by its timeout or by the next producer with this id. Both bump
-        the epoch, so that late batches are rejected.
+        If the result is False, the transaction is aborted later, by its timeout or by the next producer with this id.
+        Both bump the epoch, so that late batches are rejected.
         """
         for address, sent in self._sent.items():
             while sent:

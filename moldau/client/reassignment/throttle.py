@@ -128,8 +128,9 @@ def remove_throttle(
     finished = set(filter(is_finished, partitions_of(before)))
     after = without(before, finished)
     if finished and not after:
-        # The rates are removed first, so that an interrupted call can be repeated. A broker that is down keeps its
-        # rate. That is harmless, because a rate applies only to replicas on a throttled list.
+        # The rates are removed first, because a retry finds the finished partitions only while they are on a throttled
+        # list. A broker that is down keeps its rate. That is harmless, because a rate applies only to replicas on a
+        # throttled list.
         brokers.refresh()
         _on_brokers(brokers.nodes(), lambda id: alter_broker_configs(brokers, id, {}, RATES))
     _write_lists(brokers, before, after, timeout_s)

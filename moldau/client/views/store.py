@@ -1,10 +1,11 @@
 """Reads the declarations of views from a cluster.
 
 A Moldau broker stores a declaration in the config `moldau.view` of the view's topic. Every reader of the topic can
-therefore read the declaration, and deleting the topic deletes it.
+therefore read the declaration, and deleting the topic deletes the declaration.
 
-Apache Kafka rejects unknown configs. There, each program has the compacted topic `APP-program-views`. A record's key is
-the name of a view's topic. Its value is the declaration, or is empty if the declaration was withdrawn.
+Apache Kafka rejects unknown configs. On Kafka, each program therefore stores its declarations in the compacted topic
+`APP-program-views`. A record's key is the name of a view's topic. Its value is the declaration, or is empty if the
+declaration was withdrawn.
 """
 
 from __future__ import annotations

@@ -201,9 +201,9 @@ class TableEvents:
     def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
         """Return a record that tells sinks about a snapshot of an empty table, without changing any row.
 
-        The record exists only to carry a header with the snapshot's id and state (`mark`). For a table with a key, it
-        is a tombstone whose key fields are all zero. No reader can mistake that for a row or a change. If the topic
-        gets no tombstones, it is a delete event with that key.
+        The record exists only to carry a header with the snapshot's id and state (`mark`). For a table with a key, the
+        record is a tombstone whose key fields are all zero. No reader can mistake that for a row or a change. If the
+        topic gets no tombstones, the record is a delete event with that key.
 
         For a table without a key, the record is a truncate event. Truncates are otherwise avoided, because a compacted
         topic rejects records without keys, and consumers may not expect them. The result is empty if the table's

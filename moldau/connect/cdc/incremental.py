@@ -12,7 +12,7 @@ restart does not repeat these records.
 
 After a scan of a whole table, sinks delete the rows for which they got no record during the scan (see `table_rereads`).
 The stream must therefore reach the end of the log before such a scan begins. Otherwise an old change could arrive
-during the scan, and sinks would take it as proof that its row still exists.
+during the scan, and sinks would keep the changed row even if it no longer exists.
 """
 
 from __future__ import annotations

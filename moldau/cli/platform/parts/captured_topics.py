@@ -1,8 +1,8 @@
 """Predicts the topics that a change data capture connector will write, from its settings.
 
 The connector creates a topic only when it writes the first record, so an empty table has no topic. A program that reads
-the topic would wait for it, or fail with `--once`. So `moldau up` creates the topic in advance if anything in the
-platform file reads it.
+the topic would wait for it. With `--once`, the program would fail. So `moldau up` creates the topic in advance if
+anything in the platform file reads it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Checks a section of the platform file, and turns it into a call of a `moldau` command.
 
-Each section describes a *part*: a process that `moldau up` runs, such as the broker. This code runs in that process. If
-a key of the section is named like a flag of the command, such as `certificate`, it is passed as that flag. Any other
-key is passed as a setting.
+Each section describes a *part*: a process that `moldau up` runs, such as the broker. This code runs in the part's
+process. If a key of the section is named like a flag of the command, such as `certificate`, it is passed as that flag.
+Any other key is passed as a setting.
 """
 
 from __future__ import annotations

@@ -36,8 +36,8 @@ def main() -> int:
             return 0
         spec = decode(line, PartSpec)
         checked, run = prepare(spec)
-        # Exclude the imported modules from garbage collection. Do not do that with user code, which may rely on the
-        # collector to close its files at exit.
+        # Exclude the imported modules from garbage collection. Skip this for a part that runs user code, which may rely
+        # on the collector to close its files at exit.
         if spec.kind not in _WITH_USER_CODE:
             gc.freeze()
         gc.enable()
