@@ -19,6 +19,7 @@ from moldau.core.net.send_queue import NOWAIT, Chunk, SendableSlice, SendQueue, 
 
 PORTION_BYTES = 32 * KIB  # the most that is passed to OpenSSL in one call
 PIECE_BYTES = 4 * PORTION_BYTES
+RECEIVE_BYTES = 256 * KIB  # the most that is read from a socket in one call
 TURN_BYTES = MIB  # the most that one connection encrypts per loop turn
 
 
@@ -28,7 +29,7 @@ class TlsBuffers:
     __slots__ = ("piece", "received")
 
     def __init__(self) -> None:
-        self.received = memoryview(bytearray(PORTION_BYTES))
+        self.received = memoryview(bytearray(RECEIVE_BYTES))
         self.piece = memoryview(bytearray(PIECE_BYTES))
 
 

@@ -1,10 +1,10 @@
 r"""A server-side TLS connection. It implements as much of asyncio's transport interface as sessions need.
 
 OpenSSL works on memory buffers (BIOs). One read from the socket can therefore fetch many TLS records, which matters
-because librdkafka sends records of only 2 KB. They are decrypted straight into the protocol's buffer. An incomplete
-record holds at most 16 KB of memory. OpenSSL gets at most PORTION_BYTES per call, because its buffers never shrink.
-During a large request, the kernel collects RECEIVE_THRESHOLD_BYTES before it wakes the loop, because a wake-up per
-record is costly for both ends.
+because librdkafka sends many tiny records. They are decrypted straight into the protocol's buffer. An incomplete record
+holds at most 16 KB of memory. OpenSSL gets at most INPUT_BYTES at a time, because its buffers never shrink. During a
+large request, the kernel collects up to RECEIVE_THRESHOLD_BYTES before it wakes the loop, because a wake-up per record
+is costly for both ends.
 
     handshake --done--> open --close()--> closed (with close_notify)
         \_______________________\--abort(), errors--> closed
@@ -16,12 +16,13 @@ import asyncio
 import logging
 import socket
 import ssl
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from moldau.core.base.options import KIB
-from moldau.core.net.tls_send_queue import PORTION_BYTES, TlsBuffers, TlsSendQueue
+from moldau.core.net.tls_send_queue import PORTION_BYTES, RECEIVE_BYTES, TlsBuffers, TlsSendQueue
 
 log = logging.getLogger("moldau.server")
 
@@ -29,8 +30,14 @@ log = logging.getLogger("moldau.server")
 # raise PermissionError to reject the peer.
 HandshakeEnded = Callable[[str], None]
 CLIENT_DISCONNECTED = "the client disconnected"
-PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
-RECEIVE_THRESHOLD_BYTES = 64 * KIB
+RECORD_BYTES = 16 * KIB  # the most data that a TLS record can hold
+# The size of a full record with the overhead of the usual cipher suites. Larger records only take longer.
+SEALED_BYTES = RECORD_BYTES + 128
+INPUT_BYTES = 2 * SEALED_BYTES  # the most that OpenSSL's input buffer holds
+TURN_BYTES = 512 * KIB  # reading then yields to other connections, because tiny records are costly to process
+# Only Linux enlarges a socket's buffer to fit the threshold.
+RECEIVE_THRESHOLD_BYTES = RECEIVE_BYTES if sys.platform == "linux" else 64 * KIB
+LARGE_REQUEST_BYTES = 128 * KIB  # for less, raising the threshold saves too few wake-ups
 BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
 # While SO_RCVLOWAT is raised, small amounts of data do not wake the event loop. The socket is then polled at this
 # interval, so that slow senders do not look idle.
@@ -245,9 +252,12 @@ class TlsTransport:
     def _adapt_threshold(self) -> None:
         """Set how many bytes the kernel collects before it wakes the loop.
 
-        The threshold is raised only while more bytes than the threshold are certain to arrive.
+        The threshold never exceeds the bytes that are certain to arrive. OpenSSL may already hold most of a record.
         """
-        threshold = RECEIVE_THRESHOLD_BYTES if self._missing() >= 2 * RECEIVE_THRESHOLD_BYTES else 1
+        missing = self._missing()
+        if missing < LARGE_REQUEST_BYTES and self._receive_threshold == 1:
+            return
+        threshold = max(1, min(missing - RECORD_BYTES, RECEIVE_THRESHOLD_BYTES))
         if threshold == self._receive_threshold or self._closing:
             return
         try:
@@ -293,50 +303,58 @@ class TlsTransport:
         self._flush_or_abort()
 
     def _receive(self) -> int:
-        """Read from the socket into OpenSSL's input buffer.
+        """Read handshake messages from the socket into OpenSSL's input buffer.
 
         Return the number of bytes, 0 if none are available, or -1 at the end of the stream.
         """
-        room = self.scratch.received
         try:
-            size = self._socket.recv_into(room)
+            return self._incoming.write(self._socket.recv(PORTION_BYTES)) or -1
         except BlockingIOError:
             return 0
         except OSError:
             return -1
-        if not size:
-            return -1
-        self._incoming.write(room[:size])
-        return size
 
     def _fill(self, room: memoryview) -> tuple[int, bool]:
-        """Decrypt into `room` until it is full, no input is left, or the socket was read PORTIONS_MAX times.
+        """Decrypt into `room` until it is full, no input is left, or TURN_BYTES were read from the socket.
 
         Return the number of bytes, and whether the stream has ended.
         """
-        read, incoming, wanted = self.tls.read, self._incoming, len(room)
-        filled = 0
-        received, portions = PORTION_BYTES, 0
-        rest = self.tls.pending() > 0  # whether part of a TLS record is left from the previous call
+        tls: Any = self.tls  # the type stubs do not know that `read` into a buffer returns a size
+        incoming, scratch, wanted = self._incoming, self.scratch.received, len(room)
+        filled = tls.read(wanted, room) if tls.pending() else 0  # the rest of a record that is already decrypted
+        passed = received = 0  # OpenSSL has yet to get `scratch[passed:received]`
+        allowed = TURN_BYTES
+        # OpenSSL raises a costly exception when its input ends within a record. So while there is more input, it is
+        # asked to decrypt only if it holds more than this many bytes.
+        reserve = 0
         while filled < wanted:
-            if rest or incoming.pending:
-                rest = False
-                try:
-                    size: int = read(wanted - filled, room[filled:] if filled else room)  # type: ignore[assignment]
-                except ssl.SSLWantReadError:
-                    continue  # OpenSSL has buffered a partial record
-                except (OSError, ValueError):
-                    return filled, True
-                if not size:
-                    return filled, True
-                filled += size
-            elif received < PORTION_BYTES or portions == PORTIONS_MAX:
-                return filled, False
-            else:
-                portions += 1
-                received = self._receive()
-                if received <= 0:
-                    return filled, received < 0
+            try:
+                if (buffered := incoming.pending) > reserve:
+                    size = tls.read(RECORD_BYTES, room[filled:] if filled else room)
+                    if not size:
+                        return filled, True
+                    filled += size
+                    continue
+                if passed == received:
+                    if allowed <= 0:
+                        return filled, False
+                    limit = wanted - filled + RECORD_BYTES  # what does not fit into `room` then fits into INPUT_BYTES
+                    if limit > RECEIVE_BYTES:
+                        limit = RECEIVE_BYTES
+                    passed, received = 0, self._socket.recv_into(scratch, limit)
+                    if not received:
+                        return filled, True
+                    allowed = allowed - received if received == limit else 0
+                stop, reserve = passed + INPUT_BYTES - buffered, SEALED_BYTES
+                if stop >= received:
+                    stop, reserve = received, 0
+                incoming.write(scratch[passed:stop])
+                passed = stop
+            except ssl.SSLWantReadError:
+                pass  # OpenSSL has buffered a partial record
+            except (OSError, ValueError) as error:
+                return filled, not isinstance(error, BlockingIOError)
+        incoming.write(scratch[passed:received])  # the next connection will overwrite the scratch buffer
         return filled, False
 
 

@@ -7,6 +7,7 @@ import os
 import socket
 import ssl
 from collections.abc import Callable, Coroutine
+from random import Random
 from typing import Any
 
 import pytest
@@ -16,10 +17,13 @@ from moldau.core.net.tls_send_queue import TlsBuffers
 from moldau.core.net.tls_transport import (
     BULK_BYTES,
     CLIENT_DISCONNECTED,
+    INPUT_BYTES,
     RECEIVE_THRESHOLD_BYTES,
+    RECORD_BYTES,
     TlsAcceptor,
     TlsTransport,
 )
+from tests.support.scale import seed_range
 from tests.support.security.tls import client_context, server_context
 from tests.support.waiting import async_wait_until
 
@@ -111,6 +115,56 @@ def test_bytes_arrive_whole_though_the_reader_pauses(loop: str) -> None:
         assert ear.heard == sent
         assert ear.events == ["secured"]
         client.close()
+
+    run(loop, body)
+
+
+async def encrypted(far: socket.socket, records: list[bytes]) -> bytes:
+    """Do the handshake, and return the encrypted records, so that the caller can send them in any pieces."""
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = client_context().wrap_bio(incoming, outgoing)
+    far.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    while not client.version():
+        try:
+            client.do_handshake()
+        except ssl.SSLWantReadError:
+            far.sendall(outgoing.read())
+            incoming.write(await asyncio.to_thread(far.recv, ROOM))
+    for record in records:
+        client.write(record)
+    return outgoing.read()
+
+
+@pytest.mark.parametrize("seed", seed_range("tls_record_seeds", test=3, prove=300))
+def test_records_and_buffers_of_any_size_give_the_same_bytes_in_bounded_memory(seed: int) -> None:
+    random = Random(seed)
+    records = [random.randbytes(random.choice([1, 1024, 9000, RECORD_BYTES, 100_000])) for _ in range(100)]
+    buffered: list[int] = []
+
+    async def body(ear: Ear, far: socket.socket) -> None:
+        def get_buffer(sizehint: int) -> memoryview:
+            scratch = ear.transport.scratch.received
+            scratch[:] = bytes(len(scratch))  # as another connection would
+            buffered.append(ear.transport._incoming.pending)
+            return memoryview(ear.room)[: random.choice([1, 4096, RECORD_BYTES, ROOM, 1_000_000])]
+
+        ear.room, ear.get_buffer = bytearray(1_000_000), get_buffer  # type: ignore[method-assign]
+        await asyncio.to_thread(far.sendall, await encrypted(far, records))
+        far.shutdown(socket.SHUT_WR)
+        await async_wait_until(lambda: "lost" in ear.events)
+        assert ear.heard == b"".join(records)
+        assert 0 < max(buffered) <= INPUT_BYTES
+
+    run("uvloop", body)
+
+
+def test_the_low_water_mark_leaves_out_a_record_that_has_almost_arrived(loop: str) -> None:
+    async def body(ear: Ear, far: socket.socket) -> None:
+        ear.owed = BULK_BYTES + RECORD_BYTES + 200_000
+        sent = await encrypted(far, [bytes(BULK_BYTES), bytes(RECORD_BYTES)])
+        far.sendall(sent[:-1])
+        await async_wait_until(lambda: ear.heard)
+        assert ear.transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == 200_000
 
     run(loop, body)
 
