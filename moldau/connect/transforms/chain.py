@@ -71,7 +71,7 @@ class Chain:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
         # A log source uses the name of the file or sender as the record key. If a step masks that name in the record's
-        # value, the key is masked too. This set has the resulting keys of the last batch.
+        # value, the key is masked too. This set holds the last batch's masked keys.
         self.masked_keys: set[str] = set()
         self.redacted_keys: dict[str, str] = {}  # other record keys redacted in the last batch: old key -> new key
         # Wraps each call of a user's transform, so that oversized results can be split. It is set only while a batch

@@ -1,8 +1,8 @@
 """Makes filters and routers treat an overlong line as a whole.
 
 A line that exceeds `line.max.bytes` is split into several records, called pieces. Filters and routers see only the
-first piece, and their decision also applies to the other pieces. If a Python transform keeps the first piece, it gets
-the later pieces too.
+first piece, and their decision also applies to the other pieces. If a Python transform keeps the first piece, the
+transform also runs on the later pieces.
 
 The decisions are only in memory. After a restart, the rest of a line counts as a new line.
 """

@@ -217,8 +217,8 @@ class Copy:
     def hashes_on_servers(self) -> bool:
         """Whether the databases can hash the rows themselves.
 
-        Rows with the same texts in both databases must be certain to be what the sink should have written. Masks, time
-        zones and transforms that change values rule that out.
+        This is allowed only if a row with the same text in both databases is certain to be correct. That is not certain
+        if masks, time zones or transforms change values on the way.
         """
         if self.absent or self.origins_failed or any(self._normalizers[: self.width]):
             return False

@@ -129,9 +129,8 @@ class MySqlSourceTable:
         self._connection = connection
         self._table = CapturedTable(settings, table, is_read=True)
         self._adjusts_years = settings.adjusts_years is not False
-        # Decides which cause the report suggests for a differing date. The connector changes years below 100, but by
-        # default it also sends the original year in a header. The target then gets the exact year, so zero dates are
-        # the more likely cause.
+        # The connector changes years below 100. By default, it also sends the original year in a header, so the target
+        # gets the exact year. In that case, the report prefers zero dates as the explanation for a differing date.
         self._sends_years = settings.adjusts_years is None
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}

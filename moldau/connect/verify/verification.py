@@ -210,8 +210,8 @@ class Verification:
     ) -> SqlTable | None:
         """Return the sink's table, or None if it does not exist.
 
-        The sink creates a table with its first row. So if the source has rows, wait until the deadline before reporting
-        the table as absent.
+        The sink creates a table only when it writes the first row. So if the source has rows, wait until the deadline
+        before reporting the table as absent.
         """
         while True:
             with self._target.database.snapshot():
@@ -288,8 +288,8 @@ class Verification:
             copy.look_for_absent_columns()
             source, target = copy.look_up(watched.keys(), self._limits.range_rows)
             report.absent_columns, report.mapped_columns = copy.absent, copy.mapped
-            # The scan assumed that a key has the same text in both databases, but the connectors change it. `run` scans
-            # the table again.
+            # The scan assumed that a key has the same text in both databases, but the connectors change the key. `run`
+            # scans the table again.
             if check.on_servers and copy.origins_failed:
                 return
             check.waiting, differences = waiting, report.differences

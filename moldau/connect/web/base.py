@@ -292,8 +292,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._queue: deque[Item] = deque()
         self._queued_bytes = 0
         self._linger_until_s = 0.0
-        # Fixes the number of items in the next requests, when a request is split or retried. The last entry is used
-        # first.
+        # The number of items for each of the next requests, after a request was split or must be retried. The last
+        # entry is used first.
         self._sizes: list[int] = []
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None

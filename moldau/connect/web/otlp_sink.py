@@ -1,7 +1,7 @@
 """The `OtlpSink` connector, which exports records as OpenTelemetry logs over HTTP.
 
 As the OTLP specification requires, only 429, 502, 503 and 504 are retried. A partial success says how many records the
-receiver rejected, but not which. The receiver keeps the other records, so such a request is never sent again.
+receiver rejected, but not which. Such a request is never sent again, because the receiver has stored the other records.
 """
 
 from __future__ import annotations

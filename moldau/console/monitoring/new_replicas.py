@@ -28,8 +28,8 @@ def new_replicas(
         snapshot = snapshot or latest_snapshot(login).value
     except MoldauError:
         return NO_COPIES
-    # Skip the request if the quorum could not be described, because it would fail for the same reason: the user is in a
-    # tenant or lacks DESCRIBE, or no controller is active.
+    # If the quorum could not be described, do not list the reassignments. Both requests fail in the same cases: the
+    # user is in a tenant or lacks DESCRIBE, or no controller is active.
     if snapshot.quorum is None:
         return NO_COPIES
     adding = login.cached("adding replicas", _adding_replicas).value

@@ -177,8 +177,8 @@ def _topic_mask(context: PageContext, topic: str) -> TopicMask:
             return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
     try:
         synonyms = with_renames(names.synonyms, newest_headers(context, topic))
-        # The masks differ only if a materialized view writes the topic. Its table may show the record key as the column
-        # `_key`, so mask that column too.
+        # `context.mask_of` gives another mask only if a materialized view writes the topic. The view's table may show
+        # the record key as the column `_key`, so mask that column too.
         if context.mask_of(topic) != mask:
             mask = replace(mask, value=[replace(rule, fields=(*rule.fields, ("_key",))) for rule in mask.value])
     except MoldauError:

@@ -33,8 +33,8 @@ def status_while_on(context: PageContext) -> BalancerStatus | None:
 
     It is not requested while the balancer is off, because the controller would compute a plan for every request.
     """
-    # Skip the request if the quorum could not be described, because it would fail for the same reason: the user is in a
-    # tenant or lacks DESCRIBE, or no controller is active.
+    # If the quorum could not be described, do not ask for the status. Both requests fail in the same cases: the user is
+    # in a tenant or lacks DESCRIBE, or no controller is active.
     if latest_snapshot(context.login).value.quorum is None or not context.may(AclOperation.DESCRIBE_CONFIGS):
         return None
     return context.login.cached_with_brokers("balancer while on", _status_while_on).value

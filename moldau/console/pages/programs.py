@@ -102,7 +102,7 @@ def show_table(context: PageContext) -> Response:
         raise NotFound(f"Program {node.name} has no table {name}, or the console was started without {option}.")
     if not any(topic.name == table.changelog and "READ" in topic.may for topic in view.sample.cluster.topics):
         raise PageError(
-            f"Reading table {name} needs READ on topic {table.changelog}. The program creates it at startup.", 403
+            f"Reading table {name} needs READ on topic {table.changelog}, which the program creates at startup.", 403
         )
     rows = read_table(context, part.url, plan, table)
     return context.page("program_table.html", node=node, plan=plan, table=table, found=rows)

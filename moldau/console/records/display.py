@@ -306,8 +306,8 @@ def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
 def _put(target: dict[str, Any], name: str, content: DisplayContent, *, raw: bool = False) -> None:
     """Store a key or value in an export object under `name`.
 
-    Masked content is stored as displayed. Decoded content is too, unless `raw` is set. Other content keeps its bytes,
-    as text or as `NAME_base64`.
+    Masked content is always stored as displayed. Decoded content is stored as displayed unless `raw` is set. Other
+    content keeps its bytes, as text or as `NAME_base64`.
     """
     if content.kind == "null":
         target[name] = None

@@ -213,7 +213,8 @@ class _FilterCompiler(ExpressionCompiler):
     def _comparison(self, _left: ast.expr, sign: ast.cmpop, _right: ast.expr) -> Binary:
         """Return the function for a comparison operator.
 
-        For untyped data, one matching interpretation is enough. `!=` and `not in` must hold for both interpretations.
+        Untyped data can have two readings, such as the number 3 and the text "3". A comparison is true if it holds for
+        either reading. `!=` and `not in` must hold for both.
         """
         compare = _COMPARISONS[type(sign)]
 

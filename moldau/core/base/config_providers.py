@@ -7,7 +7,8 @@
 
 Kafka's three built-in providers are supported: properties files, files in a directory, and environment variables. As in
 Kafka, a reference to an undeclared provider stays literal text. If a provider has no value for a reference, Moldau
-raises an error. Kafka would leave the reference as it is, and so use its text as the password.
+raises an error. Kafka would leave the reference as it is, so in the example, the text `${secrets:...}` would become the
+password.
 """
 
 from __future__ import annotations

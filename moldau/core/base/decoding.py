@@ -20,7 +20,7 @@ _prepared: set[object] = set()
 def described(kind: T) -> T:
     """Make msgspec analyze the type `kind` under a lock, so that threads can decode it safely. Return `kind`.
 
-    Use this when creating a decoder for a user's type. Decoders that are created at import time do not need it.
+    Use this when creating a decoder for a user's type. Decoders that are created at import time do not need this call.
     """
     with _lock:
         msgspec.msgpack.Decoder(kind)

@@ -8,7 +8,8 @@ import os
 def file_system_of(path: str) -> str:
     """Return the type of the file system of `path`, such as `ext4` or `fuse.sshfs`, or "" if it is unknown.
 
-    The kernel is asked for the mount of the open file, so the result is right for links, bind mounts and hidden mounts.
+    The path is opened, and the kernel reports which mount it is on. The result is therefore also right for links, bind
+    mounts and hidden mounts.
     """
     try:
         handle = os.open(path, getattr(os, "O_PATH", os.O_RDONLY) | os.O_CLOEXEC)

@@ -127,8 +127,8 @@ class ShardLog(Protocol):
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
         """Call `then` exactly once: with NONE as soon as `committed_offset >= end_offset`, or with an error.
 
-        If the log loses appended records, it must first call their callbacks with an error. Only then may it reuse
-        their offsets.
+        If the log loses appended records, it must first report an error to every callback that waits for them. Only
+        then may new records get the lost offsets.
         """
 
     def batches(self) -> Iterator[bytes]:

@@ -12,8 +12,8 @@ completed, so code that needs the log sooner calls `finish`. Until the truncatio
 nothing is read after the new end.
 
 Before step 2, the log's offsets in the checkpoint files are lowered to the new end. If the broker crashes during step
-2, the log ends at or after the new end, possibly with an incomplete batch. This is safe, because the replica compares
-its log with the leader's after the restart and truncates again.
+2, the log may still have records after the new end, and its last batch may be incomplete. This is safe, because the
+replica compares its log with the leader's after the restart and truncates again.
 """
 
 from __future__ import annotations

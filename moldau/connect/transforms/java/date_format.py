@@ -6,8 +6,8 @@ differ from Java's:
 
 - `W` and `F` cannot be parsed, and `z` reads offsets and common abbreviations such as `CET` and `PST`.
 - Text is always written in UTC. Java switches to the last zone name that it parsed.
-- `YYYY` and `yyyy` both mean the week year in a pattern with `w`, and otherwise the calendar year. They keep Java's
-  meanings only if the pattern has both a week and a month or day.
+- `YYYY` and `yyyy` both mean the week year in a pattern with `w`, and otherwise the calendar year. If a pattern has `w`
+  and also a month or day, Java's rule applies: `YYYY` is the week year, and `yyyy` is the calendar year.
 """
 
 from __future__ import annotations

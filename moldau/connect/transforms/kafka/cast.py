@@ -100,8 +100,8 @@ class Cast(ReadsStructs, DataTransform):
     def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
         """Cast one field of a schemaless value.
 
-        In a log record, fields such as `level` and `time` become null if they cannot be cast. Raising an error would
-        break existing configurations, because earlier releases removed these fields before Cast ran.
+        In a log record, fields such as `level` and `time` become null if they cannot be cast. Earlier releases removed
+        these fields before Cast ran, so an error here would break configurations that used to work.
         """
         try:
             return self._cast(fields.get(name), None, target, name)

@@ -389,7 +389,8 @@ class ReplaceField(_RemovesFields):
 
     def _renamed(self, fields: dict[str, Any], renames: dict[str, str]) -> dict[str, Any]:
         result = {renames.get(name, name): field for name, field in fields.items()}
-        # In a log record the renamed field wins, because a later parser version may add a field with the new name.
+        # Two fields may now have the same name. In a log record, the renamed field wins, so that a field added by a
+        # later parser version cannot replace it.
         if len(result) < len(fields) and may_hold_line(fields):
             result |= {renames[name]: field for name, field in fields.items() if name in renames}
         # Log a warning, but do not count the loss. Fast paths call this method once per batch, so a count would be

@@ -174,8 +174,8 @@ class Flatten(DataTransform):
     def _leaves(self, struct: Schema, parent: str) -> Iterator[tuple[str, Schema]]:
         """Yield the flattened name and the schema of each field that is not itself a struct.
 
-        A field is optional if any enclosing struct is optional. A field without a default takes it from the default of
-        its enclosing struct.
+        A field is optional if any enclosing struct is optional. If a field has no default, its entry in the enclosing
+        struct's default is used.
         """
         prefix = parent and parent + self._delimiter
         for name, field in struct.fields.items():

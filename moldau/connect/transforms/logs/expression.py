@@ -4,9 +4,9 @@
 finds a field with dots in its name, or else a nested field. `user` also finds an object that was flattened to
 `user.email`.
 
-When `<` or `>` compares the field `severity` or a text such as 'warning', the order is debug, info, warning, error,
-critical. The name `level` also finds fields such as `lvl` and `log.level`, and falls back to the severity. Comparisons
-with `level` ignore case, and understand numbers and abbreviations.
+Severities are ordered: debug, info, warning, error, critical. `<` and `>` use this order if one side is the field
+`severity` or a text such as 'warning'. The name `level` also finds fields such as `lvl` and `log.level`, and falls back
+to the severity. Comparisons with `level` ignore case, and understand numbers and abbreviations.
 """
 
 from __future__ import annotations

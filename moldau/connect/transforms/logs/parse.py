@@ -87,7 +87,7 @@ def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> d
     """Merge the result of parsing `text` into a copy of `value`.
 
     A time or severity in the text replaces the existing one. `message` is replaced only if it is the field that was
-    parsed. If `value` already has the name of another parsed field, an underscore is added to that field's name.
+    parsed. Any other parsed field gets an underscore added to its name if `value` already uses that name.
     """
     merged, fields = dict(value), line.fields
     if line.timestamp is not None:

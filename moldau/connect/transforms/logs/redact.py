@@ -346,7 +346,7 @@ class Redact(MasksCopies, LogTransform):
     def _key(self, key: Any, counts: Counter[str], records: int) -> Any:
         """Return the key, redacted if that is enabled.
 
-        A match that stays in the key is counted and causes a warning, unless `keys` is set to false.
+        If sensitive data stays in the key, count it and warn. The setting `keys=false` turns this check off.
         """
         if key is None or not (self._redacts_keys or self._checks_keys):
             return key

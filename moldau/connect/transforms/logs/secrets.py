@@ -102,8 +102,8 @@ def is_paired_secret(name: object, value: object, *, is_in_pair: bool) -> bool:
     """Return whether a list item is a secret, judging by the item before it.
 
     `value` is the item, and `name` is the previous item. A list may hold only names, such as `["token", "id"]`. So an
-    item that looks like a name is normally not treated as a secret. This rule does not apply if `is_in_pair` is set,
-    which means that the two items form one pair in a list of pairs.
+    item that looks like a name is normally not treated as a secret. `is_in_pair` means that the two items form one pair
+    in a list of pairs. In that case, even an item that looks like a name can be a secret.
     """
     if type(name) is not str or type(value) is not str or not (_ITEM_NAME.fullmatch(name) and is_secret_name(name)):
         return False

@@ -95,8 +95,8 @@ class Sample(LogTransform):
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
         self._warnings = LogLimiter(logger)
-        # Counts how often `_repetitions` was full. The count goes into the hash, so that repeated lines still get new
-        # hashes afterwards.
+        # Counts how often `_repetitions` was cleared because it was full. The count goes into the hash, so that a
+        # repeated line does not get its earlier hashes again.
         self._generation = 0
         self._fitter = SchemaFitter()
 

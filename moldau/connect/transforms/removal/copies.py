@@ -230,8 +230,8 @@ class Copies:
                 clean = self.replacement
             elif is_name:
                 clean = self._in_name(value)
-            # A field that the record no longer has contains exactly the removed value. Mask it, because it is probably
-            # the removed field under an earlier name.
+            # This JSON field holds exactly a removed value, and the record has no field of that name. It is probably
+            # the removed field under an earlier name, so mask it.
             elif value in self._distinctive and name not in self.kept:
                 clean = self._distinctive[value].replacement
                 self.masked += 1

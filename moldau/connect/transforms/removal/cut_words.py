@@ -1,8 +1,9 @@
 """Masks the words at the ends of a partial log line.
 
 Docker splits long lines at any character, and one piece may have to be stored before the next arrives. Half of an email
-address matches no pattern, and would leak. In a record with the field `partial_last`, the word and any groups of digits
-next to each split are therefore always masked. Values that were parsed from them are masked too.
+address matches no pattern, and would leak. So the word next to each split is always masked, together with any groups of
+digits there. Values that were parsed from the masked text are masked too. A piece is recognized by its field
+`partial_last`.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ Some copies stay on purpose:
 
 - If a field is dropped, another field with the same value stays, because the user usually wants to keep it. A warning
   is logged. If a field is masked, the other field is masked too, unless the value is a short number.
-- The value of a dropped Kubernetes label is masked only where it appears with the label's name. The names of pods,
-  images and files are meant to contain such values.
+- The value of a dropped Kubernetes label is masked only where it appears with the label's name. A label's value is
+  often a part of a pod, image or file name, and these names should stay intact.
 - If a dropped value equals `message`, and the user has explicitly kept or set `message`, the message stays.
 
 An unparsed line without field names, such as a CSV row, cannot be searched for the field.
@@ -234,7 +234,7 @@ class FieldRemoval:
         kept, built = after, self._built_fields.intersection(after) if self._built_fields else ()
         copies = copies_without(())
         after = copies.in_fields(kept, built.__contains__ if built else None)
-        for name in built:  # Mask removed values in computed fields too. A field's own inputs are not masked in it.
+        for name in built:  # in a computed field, mask all removed values except those it was computed from
             others = copies_without(self._transform.earlier_inputs[name])
             if (clean := others.in_value(name, kept[name])) is not kept[name]:
                 after = after | {name: clean}

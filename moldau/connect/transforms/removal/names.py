@@ -1,8 +1,8 @@
 """Matches the names of removed fields, both in parsed records and in unparsed text.
 
 A parser may derive several fields from one name, and they are all removed together. Removing `user` also removes nested
-fields such as `user.email`, and `user_`, which a parser uses if the name is taken. The same holds for `NAME_all`, which
-lists all values of a repeated field.
+fields such as `user.email`, and `user_`, which a parser uses if the name is taken. A field `NAME_all` lists all values
+of the repeated field `NAME`, and is removed with that field.
 """
 
 from __future__ import annotations

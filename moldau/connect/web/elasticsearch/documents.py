@@ -4,8 +4,8 @@ By default the id is the record's key. The id is made from the offset instead if
 or goes to a data stream. If the id is the key, the offset serves as the document's version. Each key must therefore
 stay in its partition.
 
-After a restore or a promotion, new records can have the offsets of lost records. Their ids and versions therefore
-include the leader epoch.
+After a restore or a promotion, new records can reuse the offsets of lost records. To tell the two apart, the new
+records' ids and versions include the leader epoch.
 
 A document's time comes from its field `@timestamp` or `timestamp`, or else from the Kafka record. It never comes from
 the clock, so a retry reaches the same index.

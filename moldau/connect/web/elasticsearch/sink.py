@@ -174,8 +174,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def _count_failure_store(self, item: Item) -> None:
         """Count and report a document that the cluster has put into its failure store.
 
-        The task does not fail, because the document is not lost. A restarted task would also send it again, and add a
-        duplicate to the failure store.
+        The task does not fail, because the document is not lost. If the task failed, it would send the document again
+        after its restart, and add a duplicate to the failure store.
         """
         self.counts["failure_store_documents"] += 1
         self._remind(

@@ -45,7 +45,7 @@ def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_who
 
     `offsets` is the lag as a difference of offsets, which is an upper bound. `group` describes the consumer group, and
     has a count of the unread records. That count covers only partitions with a committed offset. `is_whole` says
-    whether it covers all non-empty partitions.
+    whether every non-empty partition has a committed offset.
     """
     if offsets and group is not None and group.lag is not None and is_whole and group.lag < offsets:
         return _lag(group)

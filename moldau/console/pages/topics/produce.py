@@ -118,8 +118,8 @@ def _field(content: DisplayContent) -> RecordField:
 def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
     """Return the initial form field for a key or value.
 
-    A schema subject may be given in the URL's query, or exist for the topic. The field then holds an example value for
-    that schema. Otherwise the argument `usual` is returned.
+    If the URL's query names a schema subject, or the topic has one, the field holds an example value for that schema.
+    Otherwise the argument `usual` is returned.
     """
     requested = context.query.get(f"{part}_schema", "")
     subject = requested or f"{topic}-{part}"

@@ -56,8 +56,8 @@ def show(context: PageContext) -> Response:
 def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
     """Return the template values for showing a record's key or value within the length limit `most`.
 
-    The text for the Copy button is JSON-encoded, because HTML would change line endings and control characters. It is
-    empty if the text is too long.
+    The text for the Copy button is JSON-encoded, because HTML would change line endings and control characters. Content
+    over the limit gets no such text.
     """
     fits = len(content.text) <= most
     tree = json_markup.tree(content.text) if content.structured and fits else None

@@ -1,8 +1,8 @@
 """Decides how a consumer group's offsets are updated from a mirror's source cluster.
 
-Offsets that the mirror has copied are flagged in their records. The mirror may lower or delete these offsets. It never
-lowers an offset that a client has committed here since the mirror was created, because that group has moved to this
-cluster.
+Offsets that the mirror has copied are flagged in their records. The mirror may lower or delete these offsets. If a
+client has committed an offset in this cluster since the mirror was created, its group has moved here. The mirror never
+lowers such an offset.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Expires committed offsets and empty groups, in small steps.
 
-For a classic group, the retention period normally starts when the group becomes empty. It starts at the offset's commit
-instead if no member ever joined, or if a stable group no longer subscribes to the topic. For a KIP-848 group, it always
-starts at the commit, but the offsets of subscribed topics are kept. An expiry time in the commit (OffsetCommit up to
-v4) replaces the retention period. Offsets of deleted topics expire at once. This covers topics that were deleted while
-the group had no coordinator. An offset that a mirror has copied does not expire until the mirror is promoted.
+An offset expires at the end of its retention period. For a classic group, the period normally starts when the group
+becomes empty. If no member ever joined, or if a stable group no longer subscribes to the topic, the period starts at
+the offset's commit. For a KIP-848 group, the period always starts at the commit, but the offsets of subscribed topics
+are kept. An expiry time in the commit (OffsetCommit up to v4) replaces the retention period. Offsets of deleted topics
+expire at once. This covers topics that were deleted while the group had no coordinator. An offset that a mirror has
+copied does not expire until the mirror is promoted.
 """
 
 from __future__ import annotations

@@ -63,8 +63,8 @@ class OffsetStore:
     def overwrite(self, key: bytes, value: bytes) -> bool:
         """Replace the offset that is stored under an encoded key, and return whether the key existed.
 
-        This is a faster alternative to `put`. Every non-transactional commit must try it before `put`, because it also
-        keeps open transactions from later overwriting the new offset.
+        This method is faster than `put`. It also keeps open transactions from later overwriting the new offset, so
+        every non-transactional commit must call this method first.
         """
         if self._pending:
             self._supersede_all(key)

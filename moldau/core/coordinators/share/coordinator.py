@@ -1,8 +1,8 @@
 """The share coordinator: routes operations to the shard that owns the share-partition, and prunes the shards' logs.
 
 `__share_group_state` is not compacted. To prune its log, a shard writes a snapshot of each share-partition. If the
-share-partition's topic is gone, it writes a tombstone instead. Once these records are committed, all earlier records
-are deleted.
+share-partition's topic is gone, the shard writes a tombstone instead. Once these records are committed, all earlier
+records are deleted.
 """
 
 from __future__ import annotations

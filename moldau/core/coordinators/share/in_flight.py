@@ -5,8 +5,8 @@
         +-(DELAYED)-+                                      released, or its lock expired
 
 The records are kept as runs: ranges of offsets in the same state, without holes between them. A change takes effect at
-once, and is queued to be stored at the share coordinator. Changes are never rolled back. If a leader cannot store them,
-it reloads the state.
+once, and is queued to be stored at the share coordinator. Changes are never rolled back. If the partition's leader
+cannot store a change, it reloads the state from the share coordinator.
 """
 
 from __future__ import annotations
@@ -242,8 +242,8 @@ class InFlightRecords:
     def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
         """Choose available in-flight records for delivery.
 
-        Return their offset ranges, and how many more records may be added. If a record has failed repeatedly, it is
-        delivered only together with records from its first acquisition.
+        Return their offset ranges, and how many more records may be added. A record that has failed repeatedly is not
+        mixed with unrelated records. Its delivery can include only records that were first acquired together with it.
         """
         chosen: list[tuple[int, int]] = []
         suspect_from = max(2, (self.settings.share_delivery_count_limit + 1) // 2)

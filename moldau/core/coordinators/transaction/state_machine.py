@@ -11,8 +11,8 @@ transaction.
 
 While markers are being written, a request gets the retriable error CONCURRENT_TRANSACTIONS, without a check of its
 producer id and epoch. That check could fail wrongly, because the producer may already use the id and epoch of its next
-transaction. EndTxn in TV1 is an exception: the id and epoch do not change there, so they are checked first. `verify`
-also checks them first.
+transaction. EndTxn in TV1 is an exception: the id and epoch do not change there, so they are checked first. The
+function `verify` also checks the id and epoch first.
 """
 
 from __future__ import annotations

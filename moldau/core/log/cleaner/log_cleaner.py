@@ -1,7 +1,8 @@
 """The broker's side of compaction: selects a log, runs the cleaner process, and swaps in its result.
 
 All steps in this module are fast and run on the event loop. The file `cleaner-offset-checkpoint` records how far each
-log is clean. The file is written after the swap, so after a crash between the two steps the work is only repeated.
+log is clean. The file is written after the swap. If the broker crashes in between, the segments are just compacted
+again.
 
 Only stable segments are compacted: synced, fully indexed and below the recovery point. As a result, recovery never
 scans a compacted segment. Also, a running checkpoint cannot write into an index that compaction has replaced.

@@ -4,8 +4,8 @@ The cleaner pauses between two passes on a partition, so that one pass handles m
 `max.compaction.lag.ms` or `segment.ms`, whichever is less. There are two exceptions:
 
 - The first pass after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
-- Streams that were deleted before tiered storage was enabled are removed at once. Until then, no segment is uploaded.
-  Remote segments are never rewritten, so an uploaded segment would keep the deleted records.
+- Streams that were deleted before tiered storage was enabled are removed at once. No segment is uploaded until they are
+  removed. Remote segments are never rewritten, so an uploaded segment would keep the deleted records.
 
 Only closed segments are rewritten, so the active segment is rolled if it has a deletion marker.
 """

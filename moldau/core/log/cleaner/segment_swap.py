@@ -14,9 +14,9 @@ The swap has three steps:
 Steps 1 and 3 rename the `.log` file last, so a segment with a `.log.swap` file is always complete.
 
 Recovery works as in Kafka. If `.cleaned` files remain, step 1 was interrupted, so recovery deletes the `.swap` files
-with the same or a higher base offset. For every other `.log.swap` file, recovery deletes the segments that start within
-the file's offsets, and then performs step 3. An old segment that starts after the new segment's last offset may
-survive. This is harmless, because such a segment holds only obsolete records.
+whose base offset is at least that of the first `.cleaned` file. For every other `.log.swap` file, recovery deletes the
+segments that start within the file's offsets, and then performs step 3. An old segment that starts after the new
+segment's last offset may survive. This is harmless, because such a segment holds only obsolete records.
 """
 
 from __future__ import annotations

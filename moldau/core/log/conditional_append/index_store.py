@@ -1,15 +1,16 @@
 """Loads the stream index of a partition, and keeps it on disk as a few sorted files, called runs.
 
 Each replica derives the index from its own log. New entries collect in memory (the memtable), and are flushed to a new
-run when the memtable is full. A run is merged with all newer runs once they are together as large as that run. The
-number of runs therefore grows logarithmically. The inputs of a merge are deleted only after its result is durable.
+run when the memtable is full. When the runs after a given run are together as large as that run, all of them are merged
+with it. The number of runs therefore grows logarithmically. The inputs of a merge are deleted only after its result is
+durable.
 
 Loading opens the runs, and replays the part of the log that they do not cover. This also recovers any entries that were
 lost in a crash.
 
 A stream keeps its version, or stays deleted, even after all its records have been trimmed from the log. This
-information then exists only in the index, so a replica stores its index before it trims the log. If that write fails,
-the replica trims anyway, to make room on the disk.
+information then exists only in the index, so a replica stores its index before it trims the log. If storing the index
+fails, the replica trims anyway, to make room on the disk.
 
 On a tiered topic, the index also covers the remote records. The module `remote_source` downloads the data that a
 replica does not have locally.
@@ -124,8 +125,8 @@ class VersionIndexStore:
         self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
         self._end = 0  # The entries below this log offset are already in index files, or are being flushed.
-        # The index files lack the transactions that were open when the files were written, so these must be replayed.
-        # This maps their producer ids to their first offsets.
+        # The index files lack the transactions that were open when the files were written, so these transactions must
+        # be replayed. This maps their producer ids to their first offsets.
         self._resumed: Mapping[int, int] = {}
         self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # log start offsets at the last flush and the last key recount

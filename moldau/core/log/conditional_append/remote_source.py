@@ -1,7 +1,7 @@
 """Supplies the stream index of a tiered partition with the data below the local start offset.
 
-Loading the index first looks in the bucket for a copy that covers more offsets than the local index files. Entries that
-are still missing are replayed from the remote segments.
+Loading the index first looks in the bucket for a copy of the index that covers more offsets than the local index files.
+Entries that are still missing are replayed from the remote segments.
 
 No method here blocks. A method raises NotCached while a download is pending, and KafkaError while the object store
 fails. The caller then tries again later.

@@ -2,8 +2,8 @@
 
 No list of these files is kept. Instead, each run stores an anchor, which is a checksum of the last batch header that
 the run covers. A run is used only if it begins where the previous run ends and its anchor still matches the log. This
-check detects runs that are stale after a truncation, a power loss or the restore of a backup. It also detects changes
-by brokers that do not know about the index.
+check detects runs that are stale after a truncation, a power loss or the restore of a backup. It also detects that the
+log was changed by a broker that does not maintain the index.
 """
 
 from __future__ import annotations

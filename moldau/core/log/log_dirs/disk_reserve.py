@@ -2,7 +2,7 @@
 
 Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk, the file is deleted
 to make room for these writes. Producers would fill that space at once, so their records are rejected until there is
-room to create the file again. The file is never read, so a crash may safely leave it incomplete.
+room to create the file again. The file is never read, so it does not matter if a crash leaves it incomplete.
 """
 
 from __future__ import annotations

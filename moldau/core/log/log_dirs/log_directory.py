@@ -269,9 +269,9 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # With many dirty files, one syncfs replaces the fdatasync calls. Background syncs use a higher threshold for
-        # this, because no response waits for them. Also, syncfs would flush even the logs that are configured to rely
-        # on the page cache.
+        # With many dirty files, one syncfs replaces the fdatasync calls. Background syncs need more dirty files before
+        # they use syncfs. No response waits for these syncs, and syncfs would also flush the logs that are configured
+        # to rely on the page cache.
         threshold = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = threshold
@@ -397,8 +397,8 @@ class LogDirectory:
     def keep_damaged_copy(self, log: PartitionLog) -> None:
         """Set the files of a damaged log aside until `remove_damaged_copy`. The caller deletes the log next.
 
-        If files from an earlier repair are already set aside, they are kept instead, because they are more complete.
-        May raise OSError.
+        If an earlier repair has already set files aside, do nothing, because those older files are more complete. May
+        raise OSError.
         """
         key = (log.topic_id, log.partition)
         if key in self.damaged_copies:
@@ -575,8 +575,8 @@ class LogDirectory:
             target = f"{self.path}/{file_names.deleted_directory(log.topic, log.partition, self.random(16))}"
             self.files.rename(log.directory, target)
             remove = partial(self.deleter.tree, target, log.config.file_delete_delay_ms)
-            # Keep the renamed directory until the recovery point is erased. After a crash, the directory shows that the
-            # log was deleted on purpose and not lost.
+            # Keep the renamed directory until the recovery point is erased. After a crash, a recovery point without any
+            # directory would look like a lost log. The renamed directory shows that the log was deleted on purpose.
             if pointed and not self.reserve.released:
                 self.checkpoints.when_saved(lambda _saved: remove())
             else:

@@ -89,8 +89,8 @@ class LogManager:
             self._arriving[topic, partition] = size
         former = self._left.pop((topic, partition), None)
         # If this partition had a log here before, make its deletion durable. Otherwise a power loss could leave two
-        # logs for the partition. This is needed even if both use the same directory, because the new log may be moved
-        # to another directory before its first write.
+        # logs for the partition. This is needed even if the old and the new log use the same directory, because the new
+        # log may be moved to another directory before its first write.
         if former is not None and len(self.all) > 1:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
@@ -126,8 +126,8 @@ class LogManager:
         A new partition (`size` is None) gets the first directory with the fewest partitions.
 
         A partition that is moved here gets the directory that will be the least full. This matters because the plan for
-        the move considered only the broker's total disk space. If its `size` is 0, which means unknown, partitions are
-        spread in proportion to free space.
+        the move considered only the broker's total disk space. If the partition's `size` is 0, which means unknown,
+        partitions are spread in proportion to free space.
         """
         candidates = sorted(self.available or self.all, key=lambda home: len(home.logs) - (METADATA in home.logs))
         return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))

@@ -138,8 +138,9 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
 def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], listing: LogDirListing) -> None:
     """Resolve the `-moved` directory that an interrupted move left behind.
 
-    If the partition exists in one of `roots`, the directory is listed for deletion. Otherwise it is the only copy and
-    gets its name back. If a log directory is unavailable, the decision is postponed.
+    If the partition exists in one of `roots`, the move has finished, and the `-moved` directory is listed for deletion.
+    Otherwise that directory is the only copy, and gets its old name back. If a log directory is unavailable, the
+    decision is postponed.
     """
     name = file_names.partition_directory(*key)
     if any(files.exists(f"{root}/{name}") for root in roots):

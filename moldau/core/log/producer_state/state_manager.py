@@ -115,7 +115,7 @@ class ProducerStateManager:
     def __init__(self) -> None:
         self._states: dict[int, ProducerStateEntry] = {}
         # The expiration check remembers each producer's latest write here. A write is identified by its batch's base
-        # offset. If the producer has no batch, the inverted timestamp of its marker is used.
+        # offset. If the producer has no batch, `~timestamp` of its transaction marker is used instead.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
@@ -368,8 +368,8 @@ class ProducerStateManager:
         """Note the leader epoch of the next batch, and expire all producers if it has jumped by HISTORY_GAP or more.
 
         Such a jump marks a restore or the promotion of a mirror. Earlier batches may then come from another cluster,
-        whose producer ids can equal those of new producers. The rule depends only on the log, so followers and recovery
-        reach the same state as the leader.
+        whose producer ids can equal those of new producers. The jump is visible in the log itself, so followers and
+        recovery reach the same state as the leader.
         """
         if leader_epoch - self._leader_epoch >= HISTORY_GAP:
             self.expire_all()

@@ -1,7 +1,7 @@
 """Finds a corrupt base offset or leader epoch among the batches that recovery has scanned.
 
-A batch's CRC covers neither field. An offset that is too high makes the log look longer than the intact replicas. An
-epoch that is too high prevents replication from finding where the log diverges from the leader's log.
+A batch's CRC covers neither field. An offset that is too high makes the log look longer than the logs of the intact
+replicas. An epoch that is too high prevents replication from finding where the log diverges from the leader's log.
 
 A suspicious log is not truncated, because an offset gap may also be valid: a follower can copy a gap from a compacted
 leader. Instead, the replica is marked as damaged. If another replica can be the leader, the log is copied from there.

@@ -48,8 +48,8 @@ class _AssignmentBuilder:
             member = members[member_id]
             held = self.held[member_id] = {}
             for topic_id in sorted(member.owned.keys() & member.topics & free.keys()):
-                # Skip partitions that another member has already kept. Each then has one owner, even if the stored
-                # assignment gives it two.
+                # Skip partitions that another member has already kept. Each partition then has one owner, even if the
+                # stored assignment lists two owners for it.
                 held[topic_id] = sorted(member.owned[topic_id] & free[topic_id])
                 free[topic_id].difference_update(held[topic_id])
         self.free = {topic_id: sorted(partitions) for topic_id, partitions in free.items() if partitions}

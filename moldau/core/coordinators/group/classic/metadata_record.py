@@ -53,9 +53,8 @@ def stable(
 def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
     """Update `members` to match a group metadata record, and return the ids of removed members.
 
-    The record holds only the chosen protocol, and no waiting requests. An existing member therefore keeps its waiting
-    requests. The member's full list of protocols is kept too, if the list includes the recorded protocol with the same
-    metadata.
+    The record has no waiting requests, so an existing member keeps its own. The record also has only the chosen
+    protocol. If a member already offers that protocol with the recorded metadata, it keeps its full list of protocols.
     """
     kept = {stored.member_id for stored in value.members}
     gone = [member_id for member_id in members.by_id if member_id not in kept]

@@ -184,8 +184,8 @@ def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> Par
     """Convert stored partitions into a mapping from each partition to its assignment epoch."""
     epochs: dict[bytes, dict[int, int]] = {}
     for topic in topics:
-        # Kafka 4.2 and older store no assignment epochs, so use the member epoch instead. This is safe, because it can
-        # only cause commits with older epochs to be rejected.
+        # Kafka 4.2 and older store no assignment epochs, so use the member epoch instead. This is safe: at worst, a
+        # commit with an older epoch is rejected.
         since = topic.assignment_epochs
         if since is None or len(since) != len(topic.partitions):
             since = [max(member_epoch, NO_EPOCH)] * len(topic.partitions)

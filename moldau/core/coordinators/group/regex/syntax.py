@@ -1,7 +1,7 @@
 """Parses regular expressions in RE2's syntax into a tree.
 
-A character set is a bit mask with one bit per ASCII character, because topic names use no others. One extra bit stands
-for all non-ASCII characters together, so a set matches either all of them or none. Names contain no line breaks.
+A character set is a bit mask with one bit per ASCII character, because topic names are ASCII. One extra bit stands for
+all non-ASCII characters together, so a set matches either all of them or none. Names contain no line breaks.
 """
 
 from __future__ import annotations

@@ -60,8 +60,8 @@ def known_topics(group: ShareGroup) -> set[bytes]:
 def mark_awaited(draft: ShareGroup, image: MetadataImage, names: Iterable[str]) -> None:
     """Remember subscribed topics that do not exist yet, so that they are later read from offset 0.
 
-    Such a topic has no id yet, so a placeholder id is derived from its name. It is stored in the group's list of
-    initialized topics.
+    Such a topic has no id yet, so a placeholder id is derived from its name. The topic is stored under that id in the
+    group's list of initialized topics.
     """
     topics = draft.topics.initialized_topics
     absent = set(names).difference(topic.topic_name for topic in topics)
