@@ -1,7 +1,7 @@
 """Implements the SQL function `program_table`, which reads a table of a running stream program.
 
-Only configured URLs are contacted, because requests carry the user's credentials. If a query or a group member could
-supply the address, it could steal these credentials.
+Only configured URLs are contacted, because requests carry the user's credentials. If the URL came from a query or from
+a member of the program's group, an attacker could supply a URL and steal these credentials.
 """
 
 from __future__ import annotations

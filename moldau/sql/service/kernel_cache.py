@@ -1,6 +1,6 @@
 """Shares Numba's compiled kernels between confined query processes.
 
-Numba uses only a cache that it can write, but a confined process must not write code that another process loads. Each
+Numba needs write access to its cache. But a confined process must not write code that another process loads. Each
 process therefore gets its own copy of a shared cache. Only `kernel_compiler` writes the shared cache.
 """
 

@@ -110,8 +110,8 @@ class ProcessPool:
     def _next(self) -> _Ticket | None:
         """Return the waiting query that may start now, if any.
 
-        The user or tenant with the fewest running queries goes first, and then the query that has waited longest. One
-        user or tenant can take only half of the slots.
+        The user or tenant with the fewest running queries goes first. In a tie, the query that has waited longest goes
+        first. One user or tenant can take only half of the slots.
         """
         if len(self._running) >= self._size:
             return None

@@ -2,8 +2,10 @@
 
 A row can be removed by a delete, a truncate or a new snapshot.
 
-`latest()` needs this because such rows may have no tombstone. The module also warns of incomplete rows. Only a table
-that is declared with CREATE TABLE can fill in their missing values.
+`latest()` needs this because such rows may have no tombstone.
+
+The module also warns of incomplete rows, such as a row whose last update omitted a large value. To get complete rows,
+the user must declare the table with CREATE TABLE.
 """
 
 from __future__ import annotations

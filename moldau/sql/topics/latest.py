@@ -91,7 +91,8 @@ class NewestRecords:
     def batches(self, scan: Scan) -> Iterator[TopicBatch]:
         """Yield the current rows.
 
-        A scan without a filter raises QueryError if compaction or retention has removed some of them meanwhile.
+        Raise QueryError if compaction or retention has removed rows during the query. Only a scan without a filter
+        checks this.
         """
         count = 0
         for batch in self._reader.batches(Scan((), scan.filter)):

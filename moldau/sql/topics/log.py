@@ -85,8 +85,8 @@ class TopicLog:
     def is_compacted(self) -> bool | None:
         """Return whether the topic is compacted, or None if the user may not describe its configs.
 
-        The request also asks for the config `moldau.view`, although its value is not used. For such a request, a Moldau
-        broker requires only DESCRIBE on the topic.
+        The request also asks for the config `moldau.view`, although its value is not used. If a request names that
+        config, a Moldau broker requires only DESCRIBE on the topic, instead of DESCRIBE_CONFIGS.
         """
         with BrokerPool(self.connection) as brokers:
             [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], [VIEW_CONFIG, "cleanup.policy"])
@@ -125,7 +125,10 @@ class TopicLog:
             yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
     def _add_offline_partitions(self, condition: RecordFilter | None) -> None:
-        """Look up the offsets of the needed partitions that were offline at the start. This waits for their leaders."""
+        """Look up the offsets of partitions that were offline when the query started, waiting for their leaders.
+
+        Skip the partitions that `condition` excludes.
+        """
         for partition in range(self.snapshot.partition_count):
             if partition in self.ranges or (condition is not None and _excludes(condition, partition)):
                 continue

@@ -128,9 +128,11 @@ class _Partitions:
     def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
         """Fetch each partition's newest batches until its end offset is decided.
 
-        A transaction without a marker is left out if its coordinator reports it as ongoing. If its state is unknown,
-        it is left out after `commit_skew_s`. In any other state, its marker is awaited until the deadline. Yield after
-        each round of fetches.
+        If a transaction has no commit or abort marker yet, ask its coordinator for its state. An ongoing transaction is
+        left out of the query. A transaction with an unknown state is left out after `commit_skew_s`. For any other
+        state, wait for the marker until the deadline.
+
+        Yield after each round of fetches.
         """
         silent_at_s = time.monotonic() + self._limits.commit_skew_s
         left = {key: tail for key, tail in tails.items() if not tail.is_decided}

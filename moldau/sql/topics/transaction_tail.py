@@ -4,10 +4,11 @@ Last stable offsets do not guarantee this. The markers of a commit reach their p
 transaction hides the committed transactions after it. A query therefore reads the transactions whose markers are before
 the high watermarks.
 
-A transaction that looks open in this partition may already have its commit marker in another partition. If the
-transaction writes another record, it is really open, because a commit starts only after all records are acknowledged.
-If it is open in all partitions, the query reads no part of it. Otherwise the caller must ask the coordinator, or wait
-for a marker. This module does no I/O.
+A transaction that looks open in this partition may already have its commit marker in another partition. It is safe to
+skip the transaction in two cases. First, the transaction writes another record. This proves that it is still open,
+because a commit starts only after all records are acknowledged. Second, the transaction looks open in all partitions,
+so the query reads no part of it. In any other case, the caller must ask the coordinator, or wait for a marker. This
+module does no I/O.
 """
 
 from __future__ import annotations

@@ -118,7 +118,7 @@ class Refresh:
         """Yield the records that `old` lacks, and fill `last_records`. Raise NotCacheable if `old` is not valid.
 
         The last known record of each partition is fetched again, even if no record follows it. That fetch shows whether
-        the log has the same history, and it lets the broker check the user's rights.
+        the log still has the record that the cache saw at this offset. It also lets the broker check the user's rights.
         """
         unread, firsts, unconfirmed = dict(self._snapshot.ranges), {}, {}
         for partition, known in old.snapshot.ranges.items():

@@ -160,8 +160,8 @@ class ViewRows:
     def _masked(self, payload: Payload, batch: TopicBatch, index: int) -> Payload:
         """Replace each field of a record's payload that the mask changes.
 
-        Masking rules apply to the form in which `TopicDecoder` shows a record, including the former names of its
-        fields. So the record is decoded in that form with and without the mask, and the results are compared.
+        Masking rules apply to the output of `TopicDecoder`, which also has the former names of renamed fields. So
+        `TopicDecoder` decodes the record twice, with and without the mask, and the results are compared.
         """
         plain, masked = (decoder.value(batch.records.values[index], batch.headers[index]) for decoder in self._decoders)
         if type(masked) is Unreadable:

@@ -5,8 +5,8 @@
     elements    encodes values as bytes that sort in the order that a function needs
     tallies     functions whose input has retractions or whose state grows, kept in an ordered store
 
-Tables with fixed windows or without windows have two engines, which give the same results. `stored` repartitions every
-record and supports all functions. `partial` is faster, because it aggregates each batch first and repartitions only
-these partial aggregates. It does not support `count_distinct`, `quantile`, `collect`, updated input or `emit="record"`.
-Both engines use `window_rules` to decide when windows close.
+Two engines can compute a table that has fixed windows or no windows. Both give the same results. `stored` repartitions
+every record and supports all functions. `partial` is faster, because it aggregates each batch first and repartitions
+only these partial aggregates. It does not support `count_distinct`, `quantile`, `collect`, updated input or
+`emit="record"`. Both engines use `window_rules` to decide when windows close.
 """

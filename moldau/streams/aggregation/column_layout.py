@@ -1,6 +1,6 @@
 """Tracks where each column of an aggregation is stored in a row, as columns are added and removed.
 
-A stored row has one or more cells for each column, which are identified by their positions:
+A stored row has one or more cells for each column. A cell is identified by its position:
 
     n=count(), total=sum(...)       [n, total]
     `total` is removed              [n, null]

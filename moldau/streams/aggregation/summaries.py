@@ -97,8 +97,8 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
 def bounded(state: bytes, aggregate: Aggregate) -> bytes:
     """Return the state, or raise OverflowError if it is too large for a changelog record.
 
-    Aggregates whose state grows without limit, such as `collect`, are not checked. They use this kind of state only in
-    sessions and sliding windows, and those can store values of any size.
+    Aggregates whose state grows without limit, such as `collect`, are not checked. Their state is stored as one value
+    only in sessions and sliding windows, whose stores accept values of any size.
     """
     if len(state) > STATE_BYTES_MAX and not aggregate.grows:
         hint = "keep fewer or smaller values"

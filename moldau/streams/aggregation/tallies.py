@@ -374,8 +374,8 @@ class RankingTally(Tally):
     def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
         """Count a batch's elements, and return {group number: {watermark: counts}}.
 
-        The watermark is the time after which the elements can no longer be retracted. It is None if that is already the
-        case.
+        The watermark is the time after which the elements can no longer be retracted. It is None for elements that are
+        already final.
         """
         frame = rows.frame
         changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)

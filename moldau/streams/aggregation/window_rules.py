@@ -62,9 +62,9 @@ class WindowStore(Protocol):
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
         """Emit about `most_rows` results of closing windows, in the order of `starts`.
 
-        Return one item for each window that was handled, and at least one. Only the last of them may be incomplete. To
-        resume such a window, pass it first in `starts`, and pass its `last_group` as `after`. An empty `after` starts
-        at the first group.
+        Handle at least one window, and return one item for each handled window. The last of these windows may have
+        results left. To resume that window, pass it first in `starts`, and pass its `last_group` as `after`. An empty
+        `after` starts at the first group.
         """
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:

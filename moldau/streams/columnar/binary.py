@@ -1,6 +1,6 @@
 """Builds, splits and matches binary columns without a Python object for each value.
 
-`pack` writes a list of byte strings, each of which may have some integers, as one value:
+`pack` writes a list of items as one value. An item is a byte string, optionally with some integers:
 
     the number of items (i32, big-endian) | for each item: its size, or -1 for null, and its integers | the items
 

@@ -77,7 +77,8 @@ class Groups(NamedTuple):
 def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
     """Group rows by the key columns without polars.
 
-    Return None if the batch is small, Numba is missing, or the keys are not integers or strings without nulls.
+    Return None if the batch is small or Numba is missing. Also return None if a key is null, or is neither an integer
+    nor a string.
     """
     if len(keys[0]) < ROWS_MIN or load_kernels() is None:
         return None

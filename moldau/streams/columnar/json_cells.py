@@ -1,8 +1,8 @@
 """Converts between the columns of expressions and JSON cells.
 
-"JSON cells" are a column that holds a field exactly as msgspec writes it: as numbers, booleans or strings. Decimals,
-dates, datetimes and UUIDs are strings. Unlike the column of an expression, JSON cells keep a decimal's trailing zeros
-and a datetime's offset. A row can therefore be encoded from them.
+A "JSON cell" holds a field's value exactly as msgspec writes it: as a number, a boolean or a string. Decimals, dates,
+datetimes and UUIDs are strings. Unlike the column of an expression, JSON cells keep a decimal's trailing zeros and a
+datetime's offset. A row can therefore be encoded from its JSON cells without loss.
 """
 
 from __future__ import annotations

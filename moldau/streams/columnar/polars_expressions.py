@@ -94,7 +94,7 @@ def _has_times(kind: FieldType) -> bool:
 def checked_times(cells: pl.Series, expr: Expr | str) -> pl.Series:
     """Return the column, or raise OverflowError if it has a date or time outside Python's range.
 
-    The value would otherwise fail later, when the record that it came from is no longer known.
+    Without this check, such a value would cause an error later, when its input record is no longer known.
     """
     if cells.dtype == pl.List:
         checked_times(cells.explode(), expr)

@@ -59,8 +59,8 @@ class JsonProjection:
         times = [name for name in value.schema if value.is_datetime(name)]
         places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}
         self._width, self._times = len(places), [places[name] for name in times]
-        # If a field is missing, the compiled parser can only store null. So mark the fields with any other default as
-        # required. A batch that lacks such a field then falls back to a full decode.
+        # If a field is missing, the compiled parser can only store null. So mark a field as required if its default is
+        # not None. A batch that lacks such a field then falls back to a full decode.
         required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
         self._schema = (
             np.frombuffer(b"".join(names), np.uint8),

@@ -126,7 +126,7 @@ class ValueSerde:
     def _check_post_init(self, stored: bytes) -> None:
         """Warn if the type's `__post_init__` changes a value each time it is decoded.
 
-        This is not an error, because the results may not depend on the field that changes.
+        This is not an error, because the program might never use the field that changes.
         """
         self._samples_left -= 1
         with suppress(Exception):  # Ignore errors here, because the actual decoding reports them.
@@ -241,8 +241,8 @@ def named_floats(value: Any) -> Any:
 def key_of(values: Sequence[Any]) -> bytes:
     """Encode a group's values as a record key, so that equal values give the same key.
 
-    A single value is written without quotes if it is bytes or would be a JSON string. A UUID is an example. Everything
-    else is written as JSON.
+    If the group has only one value, and that value is bytes or text, it is written without quotes. Text includes all
+    values that JSON writes as strings, such as UUIDs. Everything else is written as JSON.
     """
     if len(values) > 1:
         return to_json(values if _CANONICAL.issuperset(map(type, values)) else _canonical(values))

@@ -141,7 +141,7 @@ def _is_event_time(field: str, step: Step) -> bool:
     """Return whether `field` is known to hold the event time of the step's records.
 
     Return False if that cannot be known, because the field or the timestamp is computed. Raise ValueError if the field
-    is known not to be the event time: it comes unchanged from a topic whose event time has another source.
+    comes unchanged from a topic, but is not the `timestamp=` field of that topic's stream.
     """
     what = step.what
     if isinstance(what, SourceNode) and not callable(what.timestamp):

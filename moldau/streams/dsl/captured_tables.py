@@ -1,7 +1,7 @@
 """Builds the steps of a table that is read from Debezium change events. Does not import polars.
 
 The events may be envelopes, or flattened by `ExtractNewRecordState`. The table's rows are always stored, because some
-events cannot be applied without them. A truncate removes the earlier rows. A new snapshot removes the rows that it does
+events depend on the existing rows. A truncate removes the earlier rows. A new snapshot removes the rows that it does
 not contain. An update may omit an unchanged large value.
 """
 

@@ -33,8 +33,8 @@ class FinalResultsNode(OperatorNode):
 def final_results(step: Step, reader: str, register: Callable[[str], None], index: int = 0) -> Step:
     """Return a step that emits only the final results of `step`, and therefore no retractions.
 
-    `reader` names the step that will read the results, and `index` says at which of its inputs. Raise ValueError if the
-    results never become final.
+    `reader` names the step that will read the results. `index` says which input of `reader` gets them. Raise ValueError
+    if the results never become final.
     """
     if not step.is_updating:
         return step

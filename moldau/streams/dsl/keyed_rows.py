@@ -1,8 +1,8 @@
 """Builds the step that stores a table's rows under their current keys. Does not import polars.
 
 `with_key` and `map_record` are stateless, so several rows may share a key afterwards. A grouping can handle this, but
-`join` and `as_table` need one row for each key. They read the output of this step instead. If rows share a key, the
-step emits the row whose original key is greatest, compared as bytes.
+`join` and `as_table` need one row for each key. This step therefore comes before a `join` or `as_table`. If rows share
+a key, the step emits the row whose original key is greatest, compared as bytes.
 """
 
 from __future__ import annotations

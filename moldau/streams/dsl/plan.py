@@ -124,8 +124,7 @@ class ExecutionPlan:
         # Calling it invalidates the current plan.
         self.with_written_order: Callable[[Sequence[str]], ExecutionPlan] = lambda _names: self
         # The partitions of these output topics should stay in time order, even if some tasks are ahead of others. So
-        # each task writes to its own partition. This applies only if the topic has as many partitions as there are
-        # tasks.
+        # each task writes to its own partition, provided that the topic has one partition per task.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.stored_names: Mapping[str, str] = {}  # maps each renamed step's current name to its stored name

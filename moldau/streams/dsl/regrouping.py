@@ -1,8 +1,8 @@
 """Builds the aggregations that cannot be computed by merging partial aggregates.
 
 This applies in three cases: the input rows can be updated, the aggregation stores each individual value, or it emits a
-result for every record. When an input row changes, its old value is first retracted from its old group. With such an
-input, every aggregate must therefore support retractions.
+result for every record. When an input row changes, its old value is first retracted from its old group. So if the input
+rows can be updated, every aggregate must support retractions.
 """
 
 from __future__ import annotations

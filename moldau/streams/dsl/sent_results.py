@@ -34,7 +34,9 @@ class SentPlan(NamedTuple):
 
 
 def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -> Iterator[SentPlan]:
-    """Yield a plan for each later operator, join or output that receives retractions of a user function's results.
+    """Yield a plan for each path on which the results of a user function may be retracted.
+
+    Such a path ends at an operator, a join or an output.
 
     `path` lists the steps from a stateful step up to the current step. `first` is the first of them that calls a user
     function.

@@ -7,7 +7,7 @@ With `within` or `window`, an outer join emits an unmatched record only once it 
 join is eager: it emits the unmatched record at once, and retracts it if a match arrives.
 
 With `ttl=None`, a match can arrive at any time. The results then have no event time in two cases: the join is an outer
-join, or the results take the timestamp of one side.
+join, or every result takes its timestamp from the same side, as with `timestamp="left"`.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class ColumnEdit:
         """The text that tells the user what `--keep-state` would lose."""
         losses = [f"column {name} counts only future records" for name in self.added]
         if self.added and not all(isinstance(step.what, SinkNode) for step in self._stage.step.next):
-            losses.append("as do later steps that use the column")
+            losses.append("later steps that use the column also lack earlier records")
         losses += [f"the values of column {name} are dropped" for name in self.removed]
         return _SQL_SUFFIX.sub("", ", ".join(losses)) or "rows that were written keep their columns until they change"
 
@@ -126,7 +126,7 @@ class ColumnEdit:
         return ColumnLayout(tuple(cells), old.first_cells or stored, shapes)
 
     def _stored_cells(self) -> tuple[str | None, ...]:
-        """Return the names of the cells in the stored rows, or an empty tuple if they are unknown.
+        """Return the name of each value (cell) in a stored row, or an empty tuple if the names are unknown.
 
         If the manifest has no layout, the names are derived from the stored description of the columns.
         """

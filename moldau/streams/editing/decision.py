@@ -116,7 +116,7 @@ class Decision:
 def kept_losses(comparison: Comparison) -> str:
     """Return a text that says what `--keep-state` would lose.
 
-    The text is empty if that option is not needed, or cannot start the program.
+    The text is empty if the program can start without that option, or cannot start even with it.
     """
     scope = after_kept_tables(comparison)
     rebuilt: set[Step | str] = {*scope.replaced, *scope.table_outputs} if scope else set()

@@ -1,8 +1,9 @@
 """Compares a program, at each start, with its manifest: the stored description of the version that ran before.
 
-Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says whether the edit
-simply applies to future records, needs either `--keep-state` or a rebuild, or needs a rebuild. Without stored
-fingerprints, the severity is unknown. The comparison writes nothing.
+Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says what the edit needs.
+The mildest edits simply apply to future records. Others need either `--keep-state` or a rebuild. The most severe edits
+always need a rebuild. If the manifest has no fingerprints of the earlier code, the severity is unknown. The comparison
+writes nothing.
 
 The rules for each kind of edit are in docs/reference/streams/rebuilds.md.
 """
@@ -242,7 +243,7 @@ class Comparison:
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """The stream outputs that a rebuild must fill. They may lack results of any age.
+        """The stream outputs that a rebuild must fill. Such an output may lack old results as well as recent ones.
 
         Normally, these are the new or deleted topics with `create=True`. After a forced failover to a mirror, all
         stream outputs are included.
@@ -323,7 +324,7 @@ class Comparison:
     def has_lost_offsets(self) -> bool:
         """Return whether the program has state but no offsets, for example because its group has expired.
 
-        All input records would then be counted twice.
+        The program would then read its input from the start, and the state would count all records twice.
         """
         if self.progress or self._recreated or self.saved is None or self.saved.unfinished is not None:
             return False
@@ -446,7 +447,7 @@ class Comparison:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"its rows have the old columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
-        """Find the edited SQL columns whose old declarations may have rejected records. Return these declarations.
+        """Return the old declarations of edited SQL columns, if they may have caused records to be skipped.
 
         Only the input topics upstream of the steps in `ends` are checked. Comparing the steps' fingerprints is not
         enough, because they leave out the columns that no query uses.
@@ -537,8 +538,8 @@ class Comparison:
     def _without_risk(self, difference: Difference, stages: list[Step], outputs: list[str]) -> Difference:
         """Mark a difference as needing a rebuild if keeping the state could cause wrong retractions.
 
-        The difference is changed only if the rebuild needs no input other than stored tables, and the ACLs allow the
-        rebuild.
+        Do so only if the rebuild can be computed from stored tables alone, and the ACLs allow it. Otherwise return the
+        difference unchanged.
         """
         scope = self.from_stored_tables(stages, outputs) if _WRONG_RETRACTIONS in difference.loss else None
         if scope is None or not self._storage.has_rights(scope.outputs, scope.topics):
@@ -590,8 +591,9 @@ class Comparison:
 def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     """Return the difference for a SQL step whose stored columns have changed from `old` to `new`.
 
-    The stored rows stay usable only in a table that is read directly from a topic, or in that table's versions. Other
-    steps may identify a row by its content, so they would no longer find their old rows.
+    The stored rows stay usable in only two kinds of step: a table that is read directly from a topic, and the step that
+    keeps the earlier versions of such a table's rows. Other steps may identify a row by its content, so they would no
+    longer find their old rows.
     """
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"

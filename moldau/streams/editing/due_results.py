@@ -70,13 +70,13 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 
 
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
-    """Return the time up to which each step has emitted its results.
+    """Return the stream time up to which each step had emitted its results before the rebuild.
 
     The time is exclusive. Only steps that lead to the given output topics are included.
 
-    After a rebuild has replayed the input, a step may still be holding back some of those results. For example, its
-    grace period may now be longer, or its inputs may never have become idle. The returned times keep the step from
-    writing such results a second time.
+    After a rebuild has replayed the input, a step may still hold back results that the old version has already written.
+    For example, its grace period may now be longer, or its inputs may never have become idle. The returned times keep
+    the step from writing such results a second time.
     """
     graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
@@ -122,10 +122,10 @@ def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]
 
 
 def _around_final_results(comparison: Comparison) -> set[Step]:
-    """Return the steps before and after each step that emits only final results.
+    """Return all steps upstream and downstream of a `FinalResultsNode`, which emits only final results.
 
-    These steps must not close windows early. A later record could then change a result that was emitted as final, which
-    stops the program.
+    These steps must not close windows early. Otherwise a later record could change a result that was emitted as final,
+    which stops the program.
     """
     finals = [step for step in comparison.graph.stages if isinstance(step.what, FinalResultsNode)]
     return comparison.graph.before(finals) | comparison.graph.after(finals)

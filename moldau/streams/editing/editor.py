@@ -104,8 +104,8 @@ class ProgramEditor:
         """Record that the state of step `name` and of later steps does not fit the code, and needs a rebuild.
 
         State from an earlier Moldau release has no fingerprints (hashes of the code). At startup, such state was
-        assumed to fit, and was given the current code's fingerprints. This method removes them again, so that the user
-        can go back to the earlier version of the program.
+        assumed to fit, and was given the current code's fingerprints. This method removes those fingerprints, so that
+        the user can go back to the earlier version of the program.
         """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)

@@ -1,4 +1,7 @@
-"""Decides whether the expired records of a stream belong only to closed windows, or are too old for a view.
+"""Decides whether a rebuild can do without the stream records that retention has deleted.
+
+These expired records are not needed if they belong only to closed windows, or if a view's filter on now() rejects them
+as too old.
 
 The timestamps of expired records are unknown, so they are estimated from the first remaining record of each partition.
 That record is assumed to have arrived while its windows were still open. This limits how new the expired records can

@@ -146,9 +146,10 @@ class FieldEdits:
         return MIXED if self._lacking[step] else difference
 
     def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
-        """Return the difference `other`, extended by any stored values that an edited processor would lose.
+        """Check whether an edited processor would lose stored fields, and record those fields in `dropped`.
 
-        Return None if no further values are lost. Also record the lost fields in `dropped`.
+        Return a difference that describes both this loss and `other`, the changes found so far. Return None if no field
+        is lost, apart from those that earlier edits have already dropped.
         """
         name = processor.step.label
         if (old := self._stored.stages.get(name)) is None:

@@ -104,8 +104,8 @@ class Rebuild:
                 )
         for topic in sorted(self.scope.stream_outputs) if self._comparison.is_torn else ():
             yield (
-                f"{topic} gets each result for which it has no equal record, so its consumers may see repeats. It "
-                "keeps the results of lost input records"
+                f"the rebuild writes each result that it does not find in {topic}, so consumers may see repeats. "
+                "Results that were computed from lost input records stay in that topic"
             )
         for topic in self.scope.outputs_read_again():
             yield (
@@ -188,10 +188,12 @@ class Rebuild:
     def _since(self, *, with_waiting: bool = False) -> dict[str, int | None]:
         """Return, for each stream output, the stream time from which the rebuild must write results.
 
+        The time is None if the output lacks no result.
+
         For a new output, the time is late enough to exclude the results that depend on expired records.
 
         A step may have processed all its input, and still hold back some results. With `with_waiting`, the time is
-        early enough to include these results. None means that the output lacks no result.
+        early enough to include these results.
         """
         comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}
@@ -201,7 +203,7 @@ class Rebuild:
         return since
 
     def _digest(self, logic: str) -> str:
-        """Return a digest of everything that must stay the same for the replay to continue."""
+        """Return a hash that identifies this rebuild. A replay can resume only if the hash is unchanged."""
         storage, scope, current = self._storage, self.scope, self._comparison.current
         steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
         topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)

@@ -3,8 +3,8 @@
 A rebuild is rejected if retention or compaction has removed needed records, or if the records' topic was recreated. It
 is also rejected if a step depends on the clock, because the time at which a record was processed is not stored.
 
-There is one exception. A stream's expired records may belong to closed windows, or be too old for a condition on
-now(). This module only lists such records, and `expired_windows` checks them.
+There is one exception. A stream's expired records are not needed if they belong only to closed windows, or are too old
+for a condition on now(). This module only lists the expired records. `expired_windows` decides whether they are needed.
 """
 
 from __future__ import annotations
@@ -102,9 +102,9 @@ def reads_table(step: Step) -> bool:
 def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> bool:
     """Return whether a rebuild may read a table's topic past the committed offsets, to its end.
 
-    Stream records may be waiting to be joined with the table's newer rows, and reading ahead supplies these rows. A
-    step that is not part of the rebuild would never see them. So reading ahead is allowed only if all steps that use
-    the table are part of the rebuild.
+    Stream records may be waiting to be joined with the table's newer rows, and reading ahead supplies these rows. But a
+    step that is not part of the rebuild would never get the rows that were read ahead. So reading ahead is allowed only
+    if all steps that use the table are part of the rebuild.
     """
     graph = comparison.graph
     for step in graph.inputs:

@@ -92,8 +92,10 @@ class ReplayEngine(StreamEngine):
         """Make the next commits emit a step's results that are earlier than the stream time `written`.
 
         The step behaves as if its input were idle. It may then emit results that the old program had not written yet.
-        `since` replaces the argument of `restrict`: it gives the stream time from which each listed step receives
-        records.
+
+
+        `since` gives the stream time from which each listed step receives records. It replaces the times that were
+        passed to `restrict`.
         """
         frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
         # Do not advance a step that has already reached `written`, because records with that timestamp may still have

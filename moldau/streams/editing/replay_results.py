@@ -2,7 +2,7 @@
 
 If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
 holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
-timestamp. After a forced failover to a mirror, the value must be the same too.
+timestamp. After a forced failover to a mirror, values are compared too.
 
 Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 
@@ -163,7 +163,8 @@ class ReplayResults:
                 self._store.put(count_key, encode(written - 1))
             else:
                 yield record
-            # If an older result of a key is added, repeat the key's last result, so that compaction keeps that one.
+            # A missing result may be older than the key's last result. Write the last result again in that case, or
+            # compaction would keep the older one.
             last_key = topic_prefix(_LAST, topic) + (key or b"")
             if self._scope.compares_values and key and (not written or self._store.get(last_key) is not None):
                 self._store.put(last_key, entry if written else b"")

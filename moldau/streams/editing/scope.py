@@ -74,10 +74,10 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs of sent results that the rebuild must replace.
+        """The changelogs in `plan.sent` that the rebuild must replace.
 
-        Such a changelog holds the results sent to one receiving step. It is replaced only if that step runs again. A
-        stored table's other receivers keep their changelogs.
+        Such a changelog stores the results that were sent to one step, so that they can be retracted later. It is
+        replaced only if the rebuild runs that receiving step.
         """
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 

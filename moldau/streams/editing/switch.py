@@ -36,8 +36,8 @@ class Switch:
     def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
         """Store the new state, correct the outputs, and commit the offsets in `progress`.
 
-        `since` has a stream time for each output topic of a stream. Only results from that time on are written to the
-        topic. It must be the same mapping that the last `Replay` was given.
+        `since` has a stream time for each stream output. Only results from that time on are written to the output.
+        `since` must be the same mapping that the last `Replay` was given.
         """
         comparison, storage, scope = self._comparison, self._storage, self._scope
         logger.info("rebuild: comparing the outputs")

@@ -176,7 +176,7 @@ class ErrorPolicy:
     def _write_reference(self, topic: str, record: OriginalRecord, details: dict[str, str]) -> None:
         """Replace a rejected dead letter with a small one that only says where the record is.
 
-        The position is also its key, because a compacted topic needs a key.
+        The dead letter gets the key `TOPIC-PARTITION@OFFSET`, because a compacted topic needs a key.
         """
         position = f"{record.topic}-{record.partition}@{details['offset']}"
         headers = _error_headers({name: text[:_BRIEF_MAX] for name, text in details.items()})

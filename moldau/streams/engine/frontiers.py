@@ -31,8 +31,8 @@ class Frontier(NamedTuple):
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
             # Go back to the start of the first open window, because a rebuild may split it into smaller windows.
             time = group.window.start(time)
-        # Count a result only once `time` has reached it. An early result or a join match can be later than `time`, but
-        # that does not mean that all older results have been written.
+        # Let `written` pass the newest result only once `time` has reached that result. An early result or a join match
+        # can be later than `time`, but that does not mean that all older results have been written.
         written = newest + 1 if UNKNOWN < newest <= time else min(newest, time)
         return Frontier(time, progress.idle, progress.ended, max(self.written, written))
 

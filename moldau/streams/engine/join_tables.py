@@ -292,7 +292,7 @@ class JoinTables:
         return self._source_ends.setdefault((topic, partition), {})
 
     def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
-        """Return whether a stream partition can be processed, because its joined tables were read up to `ends`.
+        """Return whether the joined tables were read up to `ends`, so that a stream partition can be processed.
 
         `ends` covers the partitions that `awaited` returns. A join operator is a special case: its table rows and
         stream records arrive in the same partition, so that partition must not be paused. Instead, `ends` is passed to
@@ -317,7 +317,7 @@ class JoinTables:
         return ids
 
     def prepare_lookups(self, topic: str) -> None:
-        """Tell each global table that it has caught up, if the table is joined with the stream `topic`.
+        """Tell the global tables that are joined with the stream `topic` that they have caught up.
 
         This matters only for tables that are built from change events.
 

@@ -52,7 +52,7 @@ class StreamTableJoin:
     def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
         """Report the stream's watermark to the table.
 
-        Also sample one of the table's keys, to detect that the stream and the table encode their keys differently.
+        Also sample one of the table's keys, to check whether the stream and the table encode their keys differently.
         """
         if table := self._table():
             table.passed(progress.shown)

@@ -1,8 +1,8 @@
 """Finds the tables whose columns a catalog query asks for.
 
-The columns of a topic are known only after its records have been sampled. Clients select a table by its name or OID, in
-the WHERE clause of the SELECT that reads the columns. Those conditions are run first, on the list of tables, and only
-the matching topics are sampled. Without such a condition, all topics are sampled.
+The columns of a topic are known only after its records have been sampled. A client that asks for columns usually gives
+the table's name or OID in the WHERE clause. That condition is run first, on the list of tables, and only the matching
+topics are sampled. Without such a condition, all topics are sampled.
 """
 
 from __future__ import annotations

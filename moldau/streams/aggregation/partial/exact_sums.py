@@ -1,4 +1,4 @@
-"""Adds floats without rounding errors. Sums then depend neither on batching nor on the aggregation engine.
+"""Adds floats without rounding errors. A sum then does not depend on batching or on the aggregation engine.
 
 A sum has two columns: the float that is nearest to it, and its remainder, which is one of
 

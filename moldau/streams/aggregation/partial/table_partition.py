@@ -58,8 +58,8 @@ class TablePartition:
         self.aggregator = aggregator = Aggregator(plan.what, plan.layout)
         self.changelog, self.partition = changelog.topic, changelog.partition
         self.state = AggregateStore(aggregator, memory)
-        # Windows close as if event time had reached at least this value. A rebuild sets it, so that windows whose
-        # results were already emitted are closed.
+        # Windows close as if event time had reached at least this value. A rebuild sets it, to close the windows whose
+        # results were already emitted.
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.

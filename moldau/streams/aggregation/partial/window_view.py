@@ -184,8 +184,8 @@ class HoppingView(WindowView):
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         """Return the rows of the affected groups, for each window in `starts`.
 
-        A window consists of time slices, called panes. `keys` holds (group, pane) pairs. A group is affected if one of
-        its pairs lies in the window. The result has a row for each of the group's panes in the window.
+        A window consists of time slices, called panes. `keys` holds (group, pane) pairs. A group is affected if `keys`
+        pairs it with a pane of the window. The result has a row for each of the group's panes in the window.
         """
         group, frames = self._aggregator.group, [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())

@@ -254,8 +254,9 @@ class DynamicWindows(ABC):
 
         A window is due if it ends at or before the time `until`. `most` is the approximate batch size.
 
-        Event time has really passed the windows that end at or before the time `passed`. Later windows close only
-        because the input is idle. Their state is kept, so that further records can still correct the results.
+        Windows that end at or before `passed` close because event time has advanced. Windows that end between `passed`
+        and `until` close only because the input is idle. Their state is kept, so that further records can still correct
+        the results.
         """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):

@@ -1,7 +1,7 @@
 """The operator for session windows.
 
-A session closes and is emitted at its end plus `grace`. A record is late if a session with only this record would
-already be closed.
+A session closes and is emitted at its end plus `grace`. To decide whether a record is late, treat it as a session of
+its own. The record is late if that session would already be closed.
 
 A record that is not late may still fall into an earlier session that has closed. This can happen for up to one session
 gap after the closing. The old result is then retracted at once, and the corrected session is emitted when it closes.
@@ -71,8 +71,8 @@ class Sessions(DynamicWindows):
         self._exact_times = self._window.exact_times
         self._long = LongSessions(self._what, self._parts, context.store, context.plan.layout)
         # Per-record results can usually be computed in bulk. That is not possible with user functions, or with
-        # aggregates that `LongSessions` stores, such as `collect`. Both need a session to be fully updated before the
-        # next record is added.
+        # aggregates that `LongSessions` stores, such as `collect`. In these two cases, a session must be fully updated
+        # before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
         # Holds the open session of each new key until that session is stored in a timeline.

@@ -6,9 +6,10 @@ these entries when it is emitted.
 A window is identified by its end, which is inclusive. A record with timestamp t belongs to all windows that end between
 t and t + size.
 
-Only the windows whose content changes are emitted. A record causes two changes. It enters the window that ends at t,
-and is no longer in the window that ends at t + size + 1. Empty windows are not emitted. If the window that ends at t
-has already closed, the record enters the first window that is still open.
+Only the windows whose content changes are emitted. A record with timestamp t causes two changes. The window that ends
+at t is the first to contain the record. The window that ends at t + size + 1 is the first that no longer contains it.
+Empty windows are not emitted. If the window that ends at t has already closed, the record enters the first window that
+is still open.
 """
 
 from __future__ import annotations

@@ -76,8 +76,8 @@ class StoredAggregation(QueryableOperator):
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
-        # The watermark of the previous commit, which decides which rows are final. The current watermark cannot be used
-        # for that, because retractions of earlier rows may arrive together with it.
+        # The watermark of the previous commit, which decides which rows are final. The current watermark cannot be
+        # used, because the commit that advances it may also bring retractions of earlier rows.
         self._watermark = UNKNOWN
 
     @property

@@ -206,8 +206,8 @@ def column_name(field: str, value: ValueType) -> str:
 def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
     """Generate a Struct class with these fields, and return its `ValueType`.
 
-    The fields' defaults appear only in the registry schemas that are derived from the Struct. There they make adding a
-    field a compatible change. The Struct's constructor does not use them.
+    The fields' defaults appear only in the registry schemas that are derived from the Struct. With defaults, the
+    registry accepts an added field as a compatible change. The Struct's constructor does not use the defaults.
     """
     stated = {shapes.SCHEMA_DEFAULTS: {field.name: field.default for field in fields}}
     names = {field.name: field.encode_name for field in fields}
