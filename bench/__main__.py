@@ -57,6 +57,7 @@ from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
 from bench.verify import verify_rows
 from bench.views.rows import view_rows
+from bench.word_count import WordCount
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
@@ -140,6 +141,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
+        WordCount(),
         *view_rows(),
         StreamsLatency(),
         TwoProcesses(),

@@ -1,4 +1,4 @@
-"""Maintains a view of `bench/views/queries.py` in Pathway, and writes it to the topic `result`.
+"""Maintains a view of `bench/views/queries.py` or a word count in Pathway, and writes it to the topic `result`.
 
 The program runs in an environment of its own. The arguments are BOOTSTRAP, QUERY, and the tables as JSON.
 """
@@ -6,6 +6,7 @@ The program runs in an environment of its own. The arguments are BOOTSTRAP, QUER
 from __future__ import annotations
 
 import json
+import os
 import sys
 from datetime import date
 
@@ -119,23 +120,48 @@ def read(bootstrap: str, topic: str, columns: dict[str, str], key: list[str]) ->
         name: pw.column_definition(dtype=_TYPES.get(kind, int), primary_key=name in key)
         for name, kind in columns.items()
     }
-    settings = {
+    schema = pw.schema_builder(definitions)
+    return pw.io.debezium.read(consumer_settings(bootstrap, topic), topic, schema=schema, autocommit_duration_ms=100)
+
+
+def consumer_settings(bootstrap: str, group: str) -> dict[str, str]:
+    return {
         "bootstrap.servers": bootstrap,
-        "group.id": topic,
+        "group.id": group,
         "auto.offset.reset": "earliest",
         "fetch.queue.backoff.ms": "10",
     }
-    return pw.io.debezium.read(settings, topic, schema=pw.schema_builder(definitions), autocommit_duration_ms=100)
+
+
+def word_count(bootstrap: str) -> pw.Table:
+    words = pw.io.kafka.read(
+        consumer_settings(bootstrap, "words"),
+        "words",
+        schema=pw.schema_from_types(word=str),
+        format="json",
+        autocommit_duration_ms=100,
+        name="words",
+        max_backlog_size=1_000_000,
+    )
+    return words.groupby(this.word).reduce(this.word, n=reducers.count())
 
 
 def main(bootstrap: str, query: str, tables_json: str) -> None:
     # Pathway sends telemetry only with a license key or a monitoring server, which the environment could set.
     pw.set_license_key(None)
     pw.set_monitoring_config(server_endpoint=None)
-    view = {"q1": q1, "q3": q3, "q5": q5, "q6": q6, "q10": q10}.get(query, by_region)
-    result = view(*(read(bootstrap, *table) for table in json.loads(tables_json)))
-    pw.io.kafka.write(result, {"bootstrap.servers": bootstrap}, "result")
-    pw.run(monitoring_level=pw.MonitoringLevel.NONE, runtime_typechecking=False)
+    persistence, producer_settings = None, {"bootstrap.servers": bootstrap}
+    if query == "word-count":
+        result = word_count(bootstrap)
+        producer_settings["linger.ms"] = "100"
+        # Persistence gives at-least-once results. Storing the counts instead of the input would need a license key.
+        backend = pw.persistence.Backend.filesystem(os.path.join(os.environ["XDG_STATE_HOME"], "pathway"))
+        persistence = pw.persistence.Config(backend, snapshot_interval_ms=1000)
+    else:
+        view = {"q1": q1, "q3": q3, "q5": q5, "q6": q6, "q10": q10}.get(query, by_region)
+        result = view(*(read(bootstrap, *table) for table in json.loads(tables_json)))
+    pw.io.kafka.write(result, producer_settings, "result")
+    pw.run(monitoring_level=pw.MonitoringLevel.NONE, runtime_typechecking=False, persistence_config=persistence)
 
 
 if __name__ == "__main__":

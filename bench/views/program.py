@@ -41,7 +41,10 @@ def row_class(columns: dict[str, str], key: list[str]) -> type:
 
 def main(language: str, bootstrap: str, query: str, tables_json: str) -> None:
     app, tables = App("view", bootstrap_servers=bootstrap), json.loads(tables_json)
-    if language == "SQL":
+    if query == "word-count":
+        words = app.stream("words", value=row_class(*tables[0][1:]))
+        words.group_by("word").aggregate("counts", n=count()).to("result")
+    elif language == "SQL":
         declarations = "".join(declaration(*table) for table in tables)
         app.sql(f"{declarations} CREATE MATERIALIZED VIEW result AS {QUERIES[query]}")
     else:

@@ -59,16 +59,18 @@ class Result:
 
     def equals(self, expected: Rows) -> bool:
         """Return whether the view has exactly the expected rows, which must be distinct, in any order."""
-        return len(self.rows()) == len(expected) and not self.missing(expected)
+        return len(self.rows()) == len(expected) and next(self.missing(expected), None) is None
 
-    def missing(self, expected: Rows) -> Rows:
+    def missing(self, expected: Rows) -> Iterator[dict[str, Any]]:
         """Return the expected rows that the view lacks. The view may have further columns."""
         rows = self.rows()
-        return [
+        identical = {frozenset(row.items()) for row in rows}  # spares a large result the comparison of all pairs
+        return (
             wanted
             for wanted in expected
-            if not any(all(_is_same(row[name], value) for name, value in wanted.items()) for row in rows)
-        ]
+            if frozenset(wanted.items()) not in identical
+            and not any(all(_is_same(row[name], value) for name, value in wanted.items()) for row in rows)
+        )
 
 
 def _is_same(value: Any, expected: Any) -> bool:
@@ -130,9 +132,11 @@ class RunningView:
             if self.process.poll() is not None or idle_s > WRONG_AFTER_IDLE_S or time.monotonic() > deadline:
                 raise self._failure(expected)
             cpu = cpu_seconds(self.process.pid)
-            self._read(SAMPLE_S)
+            time.sleep(SAMPLE_S)
             is_idle = cpu_seconds(self.process.pid) - cpu < IDLE_BELOW_CORES * SAMPLE_S
             idle_s = idle_s + SAMPLE_S if is_idle else 0.0
+            while is_idle and self._read(0.02):  # Reading many results earlier would take a core from the program.
+                pass
 
     def _counted_orders(self) -> int:
         return sum(row["n"] for row in self.result.rows())
@@ -141,14 +145,17 @@ class RunningView:
         if (response := produce(self.wire, Topic(topic), batch, acks=1)).error_code:
             raise ClientFailed(f"the broker rejected a batch of {topic}: {response}")
 
-    def _read(self, seconds: float) -> None:
-        for message in self.consumer.consume(100_000, seconds):
+    def _read(self, seconds: float) -> int:
+        """Apply the result records that arrive within this time, and return their number."""
+        messages = self.consumer.consume(100_000, seconds)
+        for message in messages:
             if message.error():
                 raise ClientFailed(f"the view's result could not be read: {message.error()}")
             self.result.add(message.key(), message.value())
+        return len(messages)
 
     def _failure(self, expected: Rows) -> ClientFailed:
-        rows, missing = self.result.rows(), self.result.missing(expected)
+        rows, missing = self.result.rows(), list(self.result.missing(expected))
         return ClientFailed(
             f"the view should have {len(expected)} rows, and lacks {len(missing)} of them, such as {missing[:1]}. "
             f"It has these {len(rows)}: {rows}. Its log ends with:\n{self.log.read_text(errors='replace')[-4000:]}"
@@ -183,6 +190,7 @@ def warm_view(program: Sequence[str], workload: Workload, parent: Path) -> Itera
         log = broker.directory / "program.log"
         arguments = broker.bootstrap, workload.query, json.dumps(workload.tables)
         settings = {"bootstrap.servers": broker.bootstrap, "group.id": "-", "enable.auto.commit": False}
+        settings["fetch.queue.backoff.ms"] = 10
         with running([*program, *arguments], log) as process, closing(Consumer(settings)) as consumer:
             consumer.assign([TopicPartition("result", 0, 0)])
             view = RunningView(process, log, wire, consumer, Result())

@@ -11,8 +11,9 @@ from bench.sides import Side
 from bench.views.rows import view_rows
 from bench.views.running import Result
 from bench.views.workload import generate
+from bench.word_count import WordCount
 
-ROWS = {row.name: row for row in view_rows()}
+ROWS = {row.name: row for row in (*view_rows(), WordCount())}
 
 
 def test_a_result_of_moldau_is_wrong_with_an_extra_row_or_a_missing_cent():
@@ -45,7 +46,7 @@ def test_the_top_rows_depend_on_the_last_order_of_each_phase():
         pytest.param("view-growth-python", "moldau", marks=pytest.mark.prove),
         *(
             pytest.param(name, side_name, marks=pytest.mark.prove)
-            for name in ("views-wide", "views-tpch-q3")
+            for name in ("views-wide", "views-tpch-q3", "streams-word-count")
             for side_name in ("moldau", "peer")
         ),
     ],
