@@ -153,8 +153,8 @@ class BrokerAuthenticator:
         self, credentials: Mapping[str, str], mechanism: str, rights: _AuthorizedOperations
     ) -> _BrokerCaller:
         rights.mechanism = mechanism
-        # Remove the server's own SASL login, but keep its TLS certificate. With SASL, the certificate grants no
-        # identity, and the broker may require one from every client.
+        # Remove the server's own SASL login, but keep its TLS certificate. The broker may require a certificate from
+        # every client. Keeping it is safe, because a SASL client's identity comes only from its login.
         kept = {name: text for name, text in self._connection.settings.items() if not name.startswith("sasl.")}
         kept.pop("transactional.id", None)
         settings = {**kept, **credentials, "sasl.mechanism": mechanism, "client.id": self._client_id}

@@ -1,4 +1,4 @@
-"""Writes partial aggregates, and the stream records of joins, to repartition topics.
+"""Writes to repartition topics: partial aggregates for aggregations, and stream records for joins.
 
 Each source partition also broadcasts its stream time to all target partitions whenever that may close a window.
 """

@@ -131,10 +131,8 @@ class SentResults:
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
         """Empty the buffer filled by `hold()`, and return the batch for the receiving step.
 
-        The records for new rows are also stored.
-
-        For each new row, the batch has the buffered records. For each retracted row, it has the records that were
-        stored when that row was added.
+        For each new row, the batch has the buffered records. These records are also stored, so that they can be
+        retracted later. For each retracted row, the batch has the records that were stored when that row was added.
 
         `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
         """

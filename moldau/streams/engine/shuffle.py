@@ -174,8 +174,8 @@ class ShuffleWriter:
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         """Return a batch's encoded values, reusing the input's JSON where possible."""
-        # Reuse only small values. Encoding a large value again removes its undeclared fields, so that it may fit in the
-        # topic.
+        # Reuse only small values. A large value is encoded again, which removes its undeclared fields. It is then more
+        # likely to fit in the repartition topic.
         original = batch.original_json() if self._reuses_json else None
         if original is not None and (original.bin.size() <= CHUNK_BYTES).all():
             return original

@@ -143,9 +143,9 @@ class Subtopology:
     ) -> None:
         """Run the steps on a batch that the first (root) step has produced.
 
-        `places` has the partition and the offset of each input record, and `topics` has its topic. The batch's column
-        ORIGIN holds indexes into them. An offset of -1 is unknown. Without `places`, all offsets are unknown. Without
-        `topics`, all records are from `policy.source.topic`.
+        `places` has the partition and the offset of each input record. `topics` has each input record's topic. The
+        batch's column ORIGIN holds indexes into both. An offset of -1 is unknown. Without `places`, all offsets are
+        unknown. Without `topics`, all records are from `policy.source.topic`.
         """
         self._places, self._topics = places or (np.full(len(batch), -1), np.full(len(batch), -1)), topics
         if flow_name(self.root):
@@ -218,9 +218,11 @@ class Subtopology:
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.
 
-        Records are not combined if a reduce function raises, or if a sum may overflow. The same applies to a reduce
-        whose input tolerates errors. Each record then becomes its own partial aggregate. The table merges these
-        aggregates in order, so that an error can name the record that fails.
+        Normally, the records of a group are combined. Each record gets its own partial aggregate instead if a sum may
+        overflow, or if a reduce function raises. A reduce also keeps its records separate if the input stream has
+        `errors="skip"` or `dead_letters`.
+
+        The table merges the separate aggregates in order, so that an error can name the record that fails.
         """
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch, places=self._places)

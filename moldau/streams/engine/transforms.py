@@ -277,7 +277,7 @@ def _stream_records(batch: ColumnBatch) -> Iterator[StreamRecord[Any]]:
 
 
 def _deletes_with_other_headers(batch: ColumnBatch) -> dict[int, StreamRecord[Any]]:
-    """Return the deletes whose headers differ from the headers of the deleted row, by their indexes.
+    """Return {index: record} for the deletes whose headers differ from the headers of the deleted row.
 
     Each record is a copy of the row, with the timestamp and the headers of the delete.
     """

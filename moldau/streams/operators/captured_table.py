@@ -78,8 +78,8 @@ class CapturedTable(StoredTable):
     def _release(self, most: int) -> int:
         """Process a batch of rows from the backlog, and return their number. `most` limits the batch size.
 
-        A truncate or snapshot can remove rows. The backlog starts with the deletions of these rows. The waiting change
-        events come after them.
+        First delete the rows that a truncate or a snapshot has removed. Once none are left, apply the waiting change
+        events.
         """
         if swept := self._sweep(most):
             return swept

@@ -71,7 +71,7 @@ class RowChanges:
     def emit_stored(self, changes: pl.DataFrame, encoded: EncodedRows) -> None:
         """Emit changes that have the columns of `change_columns`. Later steps decode only the parts that they need.
 
-        The rows are in `metadata_format`. A change whose rows are equal is left out.
+        The rows are in `metadata_format`. A change whose old and new rows are equal is left out.
         """
         for piece in changes.iter_slices(_BATCH_CHANGES):
             stored = pl.concat([piece[OLD], piece[NEW]])
@@ -98,7 +98,7 @@ class RowChanges:
         return frame_of([*take_columns(used, at), pl.Series(CHANGE, kinds.astype(np.int8))]), at + size * is_new
 
     def _with_metadata(self, frame: pl.DataFrame, stored: pl.Series, is_same: Flags) -> pl.DataFrame:
-        """Add the timestamps and headers of stored rows. `is_same` marks the updates that change nothing else."""
+        """Add the timestamps and headers of stored rows. `is_same` marks the updates that keep the row's value."""
         frame = frame.with_columns(metadata_columns(stored.to_list()))
         if frame[ROW_TIME].null_count() and not self._warnings.logged:
             self._warnings.warn(

@@ -6,9 +6,9 @@ and is emitted later. In both cases, the row is stored until that later moment, 
 The rows are stored in a `RowIndex` with the prefix "A". Its key is a row's time in eight bytes that sort in time order.
 Input that is not processed yet waits in a `RowQueue`.
 
-Stored rows are compared with a clock time only after all input that existed at that time has arrived. A filter that
-makes rows wait saves this time under the key "T", in decimal milliseconds. Otherwise, an emitted row would have to wait
-again if it were updated after a restart.
+Stored rows are checked against a clock time only after the operator has received all input that existed at that time. A
+filter that makes rows wait saves the time of its last check under the key "T", in decimal milliseconds. Otherwise, an
+emitted row would have to wait again if it were updated after a restart.
 
 Whether a retraction is passed on depends only on whether its row is stored. Therefore, a clock that goes back cannot
 make the operator emit or retract a row twice.

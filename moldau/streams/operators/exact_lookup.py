@@ -1,4 +1,4 @@
-"""The operator for lookups with the option `as_of`. Each record is joined with the table row of exactly that time.
+"""The operator for lookups with `as_of`. Each record is joined with the row that was valid at its `as_of` time.
 
 Row versions are stored with times in microseconds. An integer `as_of` time is in milliseconds, and stands for the end
 of that millisecond.

@@ -5,7 +5,7 @@ used only to learn that no more records before T will arrive, so the order of ca
 input can change the order: a timer may then fire before older records that arrive later.
 
 A failed call leaves no state change, timer or output, and a failed timer does not fire again. If failures are
-tolerated, the key's state is serialized after each call, so that the next call can be undone.
+tolerated, the key's state is serialized after each call, so that it can be restored if the next call fails.
 """
 
 from __future__ import annotations

@@ -97,8 +97,8 @@ class StreamJoinOperator:
         self._fields = [node.stored_fields(side) for side in _SIDES]
         self._columns = [{VALUE: "whole values"} if typed is None else typed for typed in self._typed_fields()]
         self._check_columns()
-        # If this is true, any result without a partner may have to be retracted later. Otherwise that can happen only
-        # to results that were emitted because an input was idle.
+        # Whether every unmatched result may have to be retracted later. If false, an unmatched result can be retracted
+        # only if it was emitted because an input was idle.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
         self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
         self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])

@@ -25,7 +25,7 @@ _LAG_MINUTES = 10  # smaller lags cause no warning, because partitions always en
 def warn_of_held_windows(engine: StreamEngine) -> None:
     """Warn about partitions that hold back results.
 
-    Their records end at a much earlier time than in the other partitions.
+    The newest record of such a partition is much older than the newest record of another partition.
     """
     graph, times = ProgramGraph(engine.plan), engine.partition_times()
     lags: dict[Partition, int] = {}

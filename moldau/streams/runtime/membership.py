@@ -137,8 +137,8 @@ class GroupMembership:
     def must_renew_offsets(self) -> bool:
         """Whether a commit is due even without records.
 
-        The broker expires a group's offsets for topics that the group does not subscribe to, so they must be committed
-        again regularly.
+        With the cooperative assignor, the group subscribes to only one input topic. The broker expires the offsets of
+        the other topics unless they are committed regularly.
         """
         return bool(self._assignor.anchor and self.open) and time.monotonic() >= self._renew_s
 
@@ -321,8 +321,8 @@ class GroupMembership:
     def check_offsets(self) -> None:
         """Raise KafkaError if the group's offsets no longer match the state in memory.
 
-        A member can miss a whole rebalance without noticing. Another member may have processed its partitions
-        meanwhile.
+        This member can miss a whole rebalance without noticing. Meanwhile, another member may have processed this
+        member's partitions and committed later offsets.
         """
         for stored in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
             if stored.offset != self._stored_offsets[stored.topic, stored.partition]:

@@ -101,10 +101,10 @@ def task_progress(offset: int, metadata: str) -> TaskProgress:
 
 
 def without_ids(metadata: str, topics: Iterable[str], listed: Iterable[str]) -> str:
-    """Remove the ids of `topics` from offset metadata, so that it stays valid when they are recreated.
+    """Remove the ids of `topics` from offset metadata. The metadata then stays valid if these topics are recreated.
 
-    Each topic in `listed` gets an entry with an empty id. This records that the program has the topic, without fixing
-    its id.
+    Each topic in `listed` gets an entry with an empty id. This records that the program has the topic, but accepts any
+    id for it.
     """
     (times, entries), names = _parse(metadata), set(map(_checksum, topics))
     entries = {name: entries[name] for name in entries if name not in names} | dict.fromkeys(map(_checksum, listed), "")

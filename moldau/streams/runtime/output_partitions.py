@@ -1,4 +1,4 @@
-"""Warns if partitions were added to a table's output topic, so that a key's updates go to a new partition.
+"""Warns if partitions were added to a table's output topic. A key's updates may then go to another partition.
 
 The original partition count is not stored. Instead, the check samples the topic's oldest records, and tests whether
 their keys now map to another partition. This needs permission to read the topic. The sample is taken when the program

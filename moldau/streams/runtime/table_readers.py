@@ -194,8 +194,9 @@ class GlobalTableReader:
                 raise  # the log was truncated, as by a restore, so the next session must load the table again
             self._reader.seek(starts)
         if self._checked_interruptions != self._reader.interruptions:
-            # Go back to just after the last record that was passed to the engine. Later offsets may have been skipped
-            # as aborted, but after a restore they can hold new records.
+            # Go back to just after the last record that was passed to the engine. The reader may have skipped later
+            # offsets because their transaction was aborted. After a restore from a backup, those offsets can hold new
+            # records.
             self._reader.seek({at: self._loaded.get(at, ReaderPosition(0)).offset for at in self._reader.positions})
             self._parts.clear()
             if time.monotonic() >= self._retry_s:

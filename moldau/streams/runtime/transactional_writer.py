@@ -76,8 +76,8 @@ class TransactionalWriter:
     def open(self, known_topic: str = "") -> None:
         """Initialize transactions, which aborts any open transaction of an earlier producer with the same id.
 
-        If `known_topic` names an existing topic, its metadata is requested first, to connect. Without a connection,
-        librdkafka would wait half a second before it looks for the coordinator again.
+        If `known_topic` names an existing topic, first request its metadata, only to open a connection. Without a
+        connection, librdkafka would wait half a second before it looks for the coordinator again.
         """
         if known_topic:
             with suppress(KafkaException):  # `init_transactions` reports errors
@@ -199,7 +199,8 @@ class TransactionalWriter:
             self.begin()
             options = repeat(partition), repeat(None), repeat(None)
             calls = map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0))
-            # A changelog is written just before the commit. Waiting now keeps librdkafka's thread from spinning.
+            # A changelog is written just before the commit. Flush its records in bursts, which keeps librdkafka's
+            # thread from spinning.
             step = len(keys) if times else min(_BURST_RECORDS, 1 + _BURST_BYTES * len(keys) // (size + 1))
             for start in range(0, len(keys), max(step, 1)):
                 if start:

@@ -160,7 +160,7 @@ class StreamWorker(WorkerContext):
                 prepare_outputs(cluster, self.plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
-                # Fail instead of waiting with `once`, or if the topic was deleted after the program started.
+                # Do not wait if `once` is set, or if the topic was deleted after the program started.
                 if self.once or self.session is not None:
                     raise
                 problem = f"waiting for an input: {error}"
@@ -249,8 +249,8 @@ class StreamWorker(WorkerContext):
 
         def committed(session: WorkerSession) -> None:
             backoff.succeeded()
-            # Clear the error only if the session has already run. A commit without any work before it does not prove
-            # that the error is gone.
+            # Clear the error only once the session has committed work, or has found that there is none. An earlier,
+            # empty commit does not prove that the error is gone.
             if session.has_run:
                 self.retried_error = None
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)

@@ -100,7 +100,7 @@ class SqlProgram:
         return result
 
     def translate_again(self, in_written_order: Sequence[str], roots: list[Step]) -> None:
-        """Replace the steps of all queries. The queries that `in_written_order` names do not reorder their joins.
+        """Replace the steps of all queries. The queries named in `in_written_order` do not reorder their joins.
 
         The other queries must be translated again too. They may read a view whose key changes with its join order.
         `roots` are the app's source steps.

@@ -145,9 +145,9 @@ class CapturedRows:
     def stop_waiting(self, unread: Collection[int]) -> None:
         """Complete the snapshots whose missing rows can no longer arrive.
 
-        `unread` lists the source partitions that still have unread records. If each of them has been read past a
-        snapshot's end, no more rows of that snapshot can arrive. They must have been removed by compaction, retention
-        or a transform.
+        `unread` lists the source partitions that still have unread records. If all these partitions have been read past
+        a snapshot's end, no more rows of that snapshot can arrive. The missing rows must have been removed by
+        compaction, retention or a transform.
         """
         for snapshot in list(self._removals.snapshots.values()):
             if snapshot.end is not None and set(unread) <= set(snapshot.passed):
@@ -256,8 +256,8 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
 def _may_precede(heads: npt.NDArray[Any], cutoff: EventOrigin) -> bool:
     """Return whether any of these change events may be older than a truncate or snapshot end (`cutoff`).
 
-    False is certain, but True is not. Only the earliest position is tested for each combination of connector, table,
-    snapshot and partition.
+    The result may be a false positive, but never a false negative. Only the earliest position is tested for each
+    combination of connector, table, snapshot and partition.
     """
     sources = [heads[name].astype(np.int64) for name in ("writer", "table", "snapshot", "partition")]
     firsts, numbers = numbered(*sources)

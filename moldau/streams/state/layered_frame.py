@@ -90,8 +90,8 @@ class LayeredFrame:
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
         """Merge the rows of `by` into the stored rows with the same keys, and return the merged rows.
 
-        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly. That case
-        therefore has a fast path with fewer calls.
+        Usually the same few keys change repeatedly. That case has a fast path with fewer polars calls, because each
+        call costs as much as processing a thousand rows.
         """
         recent = self._recent_rows(by)
         merged = merge([self._with_older(recent, by), by])

@@ -24,8 +24,8 @@ def group_pages(
 ) -> Iterator[tuple[pl.DataFrame, bytes]]:
     """Yield the rows of the panes (time slices of a window) in pages. No group is split between pages.
 
-    Each page has its rows pane by pane, and comes with the sort key of its last group. The iterator stays valid as long
-    as the panes get no new rows, even across commits and moves of rows to disk.
+    The rows within a page are ordered by pane. Each page comes with the sort key of its last group. The iterator stays
+    valid as long as the panes get no new rows, even across commits and moves of rows to disk.
     """
     size = max(1, _PAGE_ROWS // min(len(panes), _PAGE_PANES))
     runs = []

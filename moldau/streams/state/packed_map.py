@@ -1,7 +1,7 @@
 """An `OrderedMap` for large tables: it is faster for batches and needs less memory, but is slower for single keys.
 
-The entries in memory hide the entries on disk. Because entries are only appended, the committed state is a prefix of
-them, and the changes of a transaction are the rest.
+The entries in memory hide the entries on disk. Entries in memory are only appended. So the committed entries come
+first, followed by the changes of the open transaction.
 """
 
 from __future__ import annotations

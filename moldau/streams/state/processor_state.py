@@ -204,7 +204,7 @@ class ProcessorStates:
         try:
             plain = _patched(data, _decode_plain, self._plain_types)
             stored = self._paths(plain)
-        # Skip the migrations. They need the state as plain values, which is impossible if a dict has records as keys.
+        # Skip the migrations. They need the state as plain values, and a dict whose keys are records has no such form.
         except (TypeError, msgspec.DecodeError):
             return read(), Counter()
         for pattern, function in self._migrations.items():

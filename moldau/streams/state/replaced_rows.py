@@ -9,9 +9,9 @@
     "e"                           the number of "d" entries, as of the last `prune`
     "p"                           the latest time at which a pruned version was replaced
 
-The flag is 1 for a row, and 0 for a deletion, which has no value. Only replaced versions are pruned. So that deleted
-keys are pruned too, a key's final deletion counts as replaced at the time of the deletion. Times are encoded with
-`time_key`.
+The flag is 1 for a row, and 0 for a deletion, which has no value. Only replaced versions are pruned. If a key's last
+version is a deletion, that version counts as replaced at its own time. In this way, deleted keys are pruned too. Times
+are encoded with `time_key`.
 """
 
 from __future__ import annotations
@@ -63,10 +63,10 @@ class RowHistory:
         self._put_latest(key, at, data)
 
     def put_in_log_order(self, key: bytes, time: int, value: bytes | None) -> None:
-        """Add a version to a table whose rows take their time from a field.
+        """Add a row version. This method is for tables whose rows take their time from a field.
 
         A deletion has no fields, so it gets its record's timestamp. That timestamp cannot be compared with the rows'
-        times. The order between a deletion and the key's newest row is therefore the order in which they were added.
+        times. So a deletion and the key's newest row are ordered by arrival instead of by time.
         """
         latest = self._store.get(self._latest + key)
         if latest is not None and key_time(latest) > time:
@@ -83,7 +83,8 @@ class RowHistory:
         """Add a version as the key's newest, and remove any versions with a later time.
 
         This is used for database change events. The events arrive in the correct order, but their times may be out of
-        order. The reason is that some events carry only the time of sending.
+        order. The reason is that some events have only the time at which they were sent, and not the time of the
+        change.
         """
         while (latest := self.latest_time(key)) is not None and latest > time:
             self.forget(key, latest)

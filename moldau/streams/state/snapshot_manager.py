@@ -207,8 +207,8 @@ class StateSnapshotManager:
     def _too_old(self, header: SnapshotFileHeader) -> str:
         """Return why a snapshot is too old to use, or an empty string if it is not.
 
-        Compaction eventually removes tombstones from the changelog. A restore from an older snapshot would miss those
-        deletions, and bring the deleted keys back.
+        Compaction eventually removes tombstones from the changelog. If a snapshot is older than those tombstones, a
+        restore from it would miss the deletions, and bring the deleted keys back.
         """
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # Allow only half the retention time, in case the brokers' clocks differ.
@@ -254,9 +254,10 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
         return f"the changelog has another record at offset {offset}, perhaps after a restore from a backup"
     if record:
         return ""
-    # The snapshot's last record could not be compared. Leader epochs alone do not show whether a restore from a backup
-    # has aborted its transaction. So reject the snapshot if the changelog still starts at offset 0. Otherwise use it,
-    # because it may hold rows that retention has deleted from the changelog.
+    # The snapshot's last record could not be compared. A restore from a backup may have aborted that record's
+    # transaction, and leader epochs would not show this. If the changelog still starts at offset 0, it has the whole
+    # state, so reject the snapshot. Otherwise use the snapshot, because it may hold rows that retention has deleted
+    # from the changelog.
     reason = f"its last record, at offset {offset}, cannot be verified against the changelog"
     if extent.first and not check.is_confirmed:
         logger.warning("the snapshot of %s-%d is used although %s. Delete it if you restored a backup", *place, reason)

@@ -338,8 +338,8 @@ class _Description:
         return parts if is_ordered else sorted(parts)
 
     def _unordered(self, values: Iterable[object]) -> list[str]:
-        # Describing a value numbers the objects that it refers to. Sort the values first, so that these numbers are
-        # always the same.
+        # `self.value` gives a number to each object that a value refers to. Sort the values first, so that these
+        # numbers are always the same.
         return sorted(self.value(value) for value in sorted(values, key=_sort_key))
 
     def _class(self, used: UsedValue, label: str) -> str:
@@ -435,8 +435,8 @@ class _Description:
     def _queue_used_members(self) -> None:
         """Queue the registered members that the described code may use.
 
-        These are the members that it names, special methods and hooks. With `getattr` or the like, it may use any
-        member.
+        These are special methods, hooks, and all members whose names appear in the code. If the code calls `getattr` or
+        the like, it may use any member.
         """
         members, self._members = self._members, []
         for label, name, member in members:

@@ -1,4 +1,4 @@
-"""Converts the change events of one source partition: to rows for a stream, and to messages for a table.
+"""Converts the change events of one source partition. A stream gets rows, and a table gets change messages.
 
 By default, an event's timestamp is the time of the change in the database, `source.ts_ms`. The connector's lag
 therefore does not affect windows or lookups. An event without that field keeps its record's timestamp.
@@ -304,7 +304,8 @@ class TableChanges:
         for events, keys, times in self._decoder.ordinary(batch):
             batch.add(events, keys, self._changes(batch, events, times), times)
         # A run is a series of events with the same connector and snapshot header. This loop sees only the events that
-        # were not converted in bulk. They always include a run's first and last event, so its length can be computed.
+        # were not converted in bulk. The first and last event of a run are never converted in bulk, so the loop can
+        # still compute the run's length.
         for (writer, mark), group in groupby(batch.pending(), lambda record: self._snapshot_of(record.cell)):
             run = list(group)
             if mark and not mark.is_counted and mark.state in _ENDED and self._reported.get(writer) != mark:
@@ -340,8 +341,8 @@ class TableChanges:
     def _snapshot_of(self, cell: bytes | None) -> tuple[int, SnapshotMark | None]:
         """Return the id of the connector that wrote a record, and the record's snapshot header.
 
-        The snapshot header names the topic that the connector wrote to. If that is a different topic, the record was
-        copied from there, and None is returned for the header.
+        The snapshot header names the topic that the connector wrote to. If the program reads a different topic, the
+        record is a copy, and None is returned for the header.
         """
         writer, mark, *_ = _capture_headers(cell)
         if mark is not None and mark.state is SnapshotState.KEPT:
@@ -362,8 +363,8 @@ class TableChanges:
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:
         """Return a message that reports `counted` rows of a snapshot. For a finished snapshot, include the total."""
         total = mark.rows if mark.state in _ENDED else None
-        # A truncate is reported as a snapshot without rows. Use the snapshot's id, which is a timestamp, as its time.
-        # The record that reports the truncate may have been written much later.
+        # A truncate is reported as a snapshot without rows. The snapshot's id is a timestamp. Use it as the time of the
+        # truncate, because the record that reports the truncate may have been written much later.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
         origin = EventOrigin(writer, 0, mark.id, self._partition, record.offset, time, (record.timestamp, 0))
         return _message(record, None, SnapshotProgress(origin, counted, total))
@@ -391,7 +392,7 @@ class TableChanges:
         return [_message(record, key, RowChange(origin, event.row, tuple(event.unchanged), event.is_read and not mark))]
 
     def _skipped(self, record: _Record) -> list[_Record]:
-        """Return a message for the table, to report a skipped change event for this key.
+        """Return a message that tells the table that a change event for the record's key was skipped.
 
         The stored row is now out of date. A later update that omits an unchanged large column must not take that
         column's value from the stored row.

@@ -1,6 +1,6 @@
 """Implements the as-of join. Each left row is paired with the nearest preceding right row in sort order.
 
-Rows are sorted by a byte string, their "place". The store's keys are made from it as follows.
+Each row has a "place": a byte string by which the rows are sorted. The store's keys contain these places.
 
 A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte breaks ties: a left row
 normally sorts after the right rows with an equal value. If the comparison is strict (< or >), it sorts before them. A

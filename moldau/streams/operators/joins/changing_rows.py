@@ -80,7 +80,7 @@ class ChangingJoin:
     def _match(self, side: int, changes: Changes, presence: Numbers, condition: Condition | None) -> Numbers:
         """Join changed rows with the other side's rows, and emit the pairs. Return each row's number of matches.
 
-        A semi or anti join emits no pairs, and skips the counting where its result does not depend on it.
+        A semi or anti join emits no pairs. It counts a row's matches only if that can affect the join's result.
 
         `presence` is 1 for a row's first copy, -1 for the removal of its last copy, and otherwise 0.
         """

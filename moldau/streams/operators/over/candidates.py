@@ -141,8 +141,8 @@ def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFil
     """
     if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
-    # Allow only plain fields. A computed expression could fail for a top record in a later step. The next best record
-    # should then take its place, but would already have been dropped.
+    # Allow only plain fields. With a computed expression, one of the top N records could still fail in a later step.
+    # The next best record should then take its place, but would already have been dropped.
     if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
         return None
     if node.calls_functions or (node.window is None and (of_results or node.is_timed)):

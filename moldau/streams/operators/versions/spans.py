@@ -166,8 +166,9 @@ class VersionsOperator(ABC):
         """
         history, known = self._rows.history, self._rows.history.prunable
         if self._options.backdating is Backdating.NONE and not self._options.is_exact:
-            # Emit no changes for pruned times. The rows that were emitted for those times are no longer known, and a
-            # downstream aggregation must never get the deletion of a row that it has not received.
+            # Emit no changes for times whose row versions have been pruned. The operator no longer knows which rows it
+            # emitted for those times. A downstream aggregation must never get the deletion of a row that it has not
+            # received.
             self._results.earliest = max(BEGINNING, history.pruned_until)
         self._context.in_pieces(self._take_piece)
         self._queue.save()

@@ -98,8 +98,8 @@ class ClusterStorage:
     def is_consistent_after(self, forced_epoch: int) -> bool:
         """Return whether the program's topics and offsets are consistent after a forced failover to a mirror.
 
-        They are if the program has committed since the failover. They also are if the mirror had copied everything
-        while the program was idle.
+        Return True if the program has committed since the failover. Also return True if the mirror's copy matches the
+        hash of offsets that the program stored when it was last idle.
         """
         if any(offset_metadata.stored_forced_epoch(text) >= forced_epoch for _, text in self._committed().values()):
             return True

@@ -64,7 +64,7 @@ class EditGuard:
         self._editor = ProgramEditor(program.plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        # The leader epoch of the latest forced failover to a mirror from which the program has recovered.
+        # The program has recovered from all forced failovers to a mirror, up to this leader epoch.
         self.forced_epoch = 0
         self._is_recorded = False  # whether the id of the worker's current producer has been saved in the cluster
         self._storage: ClusterStorage

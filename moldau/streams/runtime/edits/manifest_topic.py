@@ -116,8 +116,8 @@ class ManifestTopic:
     def record_producer(self, transactional_id: str, outputs: Collection[str]) -> None:
         """Store a producer's id before its first write. A rebuild uses the id to recognize the program's records.
 
-        The id is valid until the topics in `outputs` are restored from a backup, or fail over to a mirror. If `outputs`
-        is empty, the id stays valid.
+        The id counts as the program's own only until the topics in `outputs` are restored from a backup or fail over to
+        a mirror. After that, another producer could get the same id. If `outputs` is empty, there is no such limit.
         """
         # Old brokers, such as Kafka 2, cannot report the producer id. A rebuild then finds the id in the changelogs.
         with suppress(MoldauError), BulkReader(self._connection) as reader:

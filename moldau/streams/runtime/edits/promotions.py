@@ -4,7 +4,8 @@ A *promotion* makes the mirrored topics writable. A forced promotion does not wa
 
 A mirror copies each partition and the group's offsets independently, so after a forced promotion they can be from
 different moments. To recognize a complete copy, an idle program stores an *idle digest*: a hash of its offsets and of
-its topics' end offsets. If the promoted copy gives the same hash, then all of it is from that one moment.
+its topics' end offsets. If the promoted copy gives the same hash, then all its partitions and offsets are from the
+moment when the program was idle.
 """
 
 from __future__ import annotations
@@ -41,9 +42,10 @@ def require_writable(connection: Connection, plan: ExecutionPlan) -> None:
 def store_idle_digest(connection: Connection, cluster: Admin, plan: ExecutionPlan) -> None:
     """Store a hash of an idle program's offsets and end offsets.
 
-    Nothing is stored if the program has no manifest, or if its topics are being written. Errors are ignored. After a
-    forced failover to a mirror, the hash shows whether the copy is complete. Without the hash, the program's state must
-    then be rebuilt.
+    After a forced failover to a mirror, the hash shows whether the mirror's copy is complete. If no hash was stored,
+    such a failover requires a rebuild of the program's state.
+
+    Nothing is stored if the program has no manifest, or if its topics are being written. Errors are ignored.
     """
     manifests = ManifestTopic(plan.app, connection, cluster)
     with suppress(KafkaException, MoldauError, WriteFailed):

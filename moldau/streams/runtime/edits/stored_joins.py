@@ -24,7 +24,10 @@ _RETRY_S = 2.0
 def with_stored_joins(
     plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag | None = None
 ) -> ExecutionPlan:
-    """Return the plan to run, without join reordering for the SQL queries whose stored state predates it.
+    """Return the plan to run, with a join order that fits the stored state.
+
+    The planner may reorder a SQL query's joins. But if the query already has state for the order written in FROM, it
+    keeps that order.
 
     With `stopping`, wait for an unavailable cluster until a stop is requested.
     """

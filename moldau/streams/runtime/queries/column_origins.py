@@ -129,7 +129,7 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
 
 
 def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
-    """Return the input fields behind one of a step's output fields. Return `[_ANYTHING]` if they are unknown."""
+    """Return the input fields from which a step computes its field `name`, or `[_ANYTHING]` if they are unknown."""
     what = getattr(step.what, "stored", step.what)  # treat the versions of a table like the table itself
     what = getattr(what, "aggregation", what)
     if isinstance(what, ProcessNode) and name == RECORD_KEY:

@@ -4,8 +4,8 @@ If a table's rows do not contain their key, the table gets the column `_key`. Fo
 topic, `_key` is the record key as text. A query may compare such keys as text or as numbers.
 
 Queries also read state that has spilled to disk. A query by key uses an index. A query that sorts with `by` reads all
-rows of the window. A range query scans all rows, except in two cases: the key is a single string, or the table is a
-plain aggregation with fixed windows or no windows.
+rows of the window. A range query scans all rows, except in two cases: if the key is a single string, and if the table
+is a plain aggregation (with fixed windows or without windows).
 """
 
 from __future__ import annotations

@@ -143,7 +143,8 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
         conditions.append(as_condition(condition, binder.translation))
     version = table.args.get("version")
     # FOR SYSTEM_TIME may name a column that is declared `AS proctime()`. Check the name against the left side's
-    # columns, because it may be an ordinary column there and a proctime() column only in another table.
+    # columns, because another table may have a proctime() column with the same name as an ordinary column of the left
+    # side.
     if version and not Names(binder, Scope(left.columns)).is_clock_column(version.expression):
         check_system_time(version, clock_columns=())
     is_lookup = bool(version)

@@ -18,8 +18,8 @@ _MIRRORED: dict[type, type] = {exp.GT: exp.LT, exp.GTE: exp.LTE, exp.EQ: exp.EQ}
 def filtered(node: Node, condition: exp.Expr) -> Node:
     """Return `node` filtered by a condition, with the filter pushed down where that saves state.
 
-    If pushing down saves no state, the filters keep their order. An earlier filter may remove rows on which this
-    condition would raise an error.
+    If pushing down saves no state, the filters keep their order. The reason is that an earlier filter may remove rows
+    on which this condition would raise an error.
     """
     match node:
         case Filter() | Computation() if _provides(node.input, condition):

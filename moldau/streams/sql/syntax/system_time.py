@@ -1,6 +1,6 @@
 """Recognizes `JOIN table FOR SYSTEM_TIME AS OF proctime()`, the join with a table's current row.
 
-Also rejects a column that is declared `AS proctime()` where the call is not allowed.
+Also rejects a query that reads the value of a column declared `AS proctime()`. Such a column has no value.
 """
 
 from __future__ import annotations

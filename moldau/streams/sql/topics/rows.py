@@ -78,7 +78,7 @@ class SqlRows:
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
         # Decimals in these columns are never rounded. Rounding a key could merge two rows. If the columns come from a
-        # registered schema, none is rounded, because the user has not chosen their scales.
+        # registered schema, this applies to all columns, because the user has not chosen their scales.
         exact = key_columns if schema is None else columns
         self._readers = {
             column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT, rounds=column not in exact)

@@ -92,9 +92,9 @@ class DeclaredTable:
         self.grace: timedelta = self.options.pop("grace", timedelta(0))
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
-        # A string in a JSON column may be either JSON text or a plain string. The reader need not guess for change
-        # events. It also need not guess for columns from the registry, where a string field always becomes a TEXT
-        # column.
+        # In msgpack and Protobuf, a string in a JSON column is normally assumed to be JSON text. Do not assume that for
+        # change events. Do not assume it for columns from the registry either, where a string field always becomes a
+        # TEXT column.
         has_decoded_json = "changes" in self.options or not statement.columns
         self.rows = SqlRows(
             "Row",

@@ -1,7 +1,8 @@
 """Decides where in a query's plan each condition on now() is applied, and adds its steps.
 
 Such a filter stores rows, and its results have no event time. So it runs after ordinary filters, and after joins that
-need event time to limit their state. It runs before all other joins, so that expired rows leave their state.
+need event time to limit their state. It runs before all other joins, so that those joins can delete expired rows from
+their state.
 
 An upper bound such as `time <= now()` only delays rows, and never removes them. It runs after a left or anti join. A
 row is then emitted only after the join's other input has caught up too.
@@ -70,7 +71,8 @@ def _postponed(node: Node, needed: set[str], translation: Translation) -> Postpo
 def _postponed_join(node: Join, needed: set[str], translation: Translation) -> Postponed:
     """Build a join. Return its relation, and the conditions on now() that the caller must still apply.
 
-    If the join's state is bounded without them, the inputs' conditions are postponed where the kind of join allows it.
+    The join's inputs may have conditions on now() too. If the join does not need these conditions to limit its state,
+    they are moved after the join. The kind of join decides which side's conditions can be moved.
     """
     conditions, kept = _own_conditions(node), needed | fields_in(*node.conditions)
     node = replace(node, conditions=[condition for condition in node.conditions if condition not in conditions])
@@ -131,7 +133,8 @@ def _applied(
         source, register = relation.stream._step, relation.stream._register
         name = translation.step_name("expiring" if operator.startswith(">") else "waiting")
         limit = translation.scalars.compiled(bound, {NOW: TIMESTAMP_TZ})
-        # Partition by the key if there is one, so that both halves of an update are passed on in the same commit.
+        # Partition by the key if there is one, so that the old and the new row of an update are passed on in the same
+        # commit.
         by = list(map(col, relation.fields if relation.key is None else relation.key)) or [lit(0)]
         node = ClockFilterNode(name, source.value, time, operator, limit, lead_ms)
         stream = Stream(add_clock_filter(source, node, by if source.is_updating else (), register), register)

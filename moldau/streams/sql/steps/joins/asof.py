@@ -83,7 +83,7 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     """Add the steps of an ASOF JOIN, and return its relation.
 
     The right side may be a keyed table, with the inequality on a column outside the key. Each left row is then looked
-    up in that table's row versions. In all other cases, the DSL's `join_asof` is used. That join keeps all rows
+    up in that table's row versions. In all other cases, the DSL's `join_asof` is used. `join_asof` keeps all rows
     forever, unless it compares the event times of both sides with >= or >.
     """
     if node.kind not in ("inner", "left"):

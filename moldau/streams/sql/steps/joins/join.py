@@ -101,9 +101,9 @@ def _bound(
 def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation, options: dict[str, Any]) -> Relation:
     """Add a join of two streams with a time bound, and return its relation.
 
-    A result takes the timestamp of the left side if that side is never null and later steps use its time fields.
-    Otherwise the right side is tried in the same way. If neither qualifies, a result gets the later of the two
-    timestamps.
+    A result takes the timestamp of a side that meets two conditions: the side is present in every result, and later
+    steps use its time fields. If both sides qualify, the left side is used. If neither does, a result gets the later of
+    the two timestamps.
     """
     names = {"inner": ["left", "right"], "right": ["right"], "outer": []}.get(node.kind, ["left"])
     sides = {name: left if name == "left" else right for name in names}

@@ -128,8 +128,8 @@ def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
 def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation: Translation) -> Iterator[int]:
     """Yield upper limits, in ms, for the difference between the timestamps of two matching records.
 
-    The arguments `later` and `earlier` are the join's two sides. The difference is the first side's timestamp minus the
-    second side's.
+    The arguments `later` and `earlier` are the join's two sides. The difference is the timestamp from `later` minus the
+    timestamp from `earlier`.
 
     Each of `sums` stands for a join condition of the form `sum <= 0`.
     """

@@ -30,7 +30,7 @@ class WindowColumns(AggregateColumns):
     """
 
     def __init__(self, translation: Translation, order: Sequence[Ordering]) -> None:
-        """Prepare to collect the window functions that the SQL calls of one OVER step are translated to."""
+        """Prepare to translate the SQL calls of one OVER step into the DSL's window functions."""
         # With `has_event_time`, SQL's `first` and `last` become the DSL aggregates of the same names. In an OVER step,
         # these aggregates follow the order of the frame.
         super().__init__(translation, has_event_time=True)

@@ -117,9 +117,9 @@ def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: boo
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
     """Return the fields that identify a row after an OVER step, or None if rows may repeat.
 
-    For a top-1 by `row_number`, these are the PARTITION BY fields. A top-N by `row_number` uses these fields and the
-    row number. The top-N rule applies only if the query uses the row number or the input has no key. In all other
-    cases, the input's key is kept.
+    For a top-1 by `row_number`, these are the PARTITION BY fields. A larger top-N by `row_number` is keyed by the
+    PARTITION BY fields and the row number, but only if the query uses the row number or the input has no key. In all
+    other cases, the input's key is kept.
     """
     if node.limit is None or node.calls[node.limit[0]].name != "row_number":
         return relation.key
