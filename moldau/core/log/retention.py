@@ -9,8 +9,8 @@ A tiered log deletes local segments only after their upload, according to `local
 task triggers these deletions.
 
 Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later
-segments. A warning is logged once per segment. An uploaded segment is an exception, because deleting its local copy
-loses nothing: the file's modification time then replaces the future timestamp.
+segments. A warning is logged once per segment. The local copy of an uploaded segment is not blocked, because deleting
+that copy loses nothing. Its age is then taken from the file's modification time.
 """
 
 from __future__ import annotations

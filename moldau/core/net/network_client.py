@@ -242,7 +242,7 @@ class _ManagedConnection:
         """Run a slow step of a login: on a thread for a mirror, and directly for another node of this cluster.
 
         A mirror needs the thread, because the other cluster decides how slow the step is. Nodes do not use threads,
-        because on a busy machine, waiting for them could make every login outlast its request's timeout.
+        because on a busy machine, waiting for a thread could make every login outlast its request's timeout.
         """
         return step() if self._login.foreign is None else await self._reach.blocking.run(step)
 

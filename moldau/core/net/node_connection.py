@@ -103,7 +103,8 @@ class NodeConnection(asyncio.BufferedProtocol):
         self._buffer = bytearray(SHARED_BYTES)
         self._view = memoryview(self._buffer)
         self._filled = 0
-        # A separate buffer for a response that does not fit into `_buffer`. While it is set, `_filled` refers to it.
+        # A separate buffer for a response that does not fit into `_buffer`. While `_frame` is set, `_filled` counts the
+        # bytes in `_frame`.
         self._frame: bytearray | None = None
         self._watch: asyncio.Handle | None = None
         # The deadline of `_watch`. It is stored separately, because uvloop's handle has no `when()` if the time has

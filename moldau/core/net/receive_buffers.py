@@ -273,7 +273,8 @@ class UnhandledBytes:
         """Keep unhandled frames for later.
 
         The bytes are normally copied, because the shared buffer will be overwritten. But `rest` may already be a view
-        of an earlier copy. Such a view is copied again only when it has shrunk to half of that copy.
+        of an earlier copy. Such a view is kept as it is, until it covers at most half of that copy. Then it is copied
+        again.
         """
         if rest:
             whole = rest.obj

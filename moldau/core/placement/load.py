@@ -188,7 +188,8 @@ class _Search:
     def _partners(self, number: int, giver: int, taker: int) -> Iterator[int]:
         """Yield the replicas on broker `taker` that are the best candidates for a swap with partition `number`.
 
-        They belong to the same topic and have less load. Those closest to the ideal load for the swap are chosen.
+        A candidate is in the same topic as partition `number`, and has less load. The candidates whose load is closest
+        to the ideal for the swap are chosen.
         """
         self._candidates_of(taker)
         partners = self._of_topic.get((taker, self._layout.partitions[number].topic), [])

@@ -99,8 +99,8 @@ class DecoderSource:
     def __init__(self, cls: type[Any], version: int, careful: Decoder | None = None) -> None:
         """Generate the source of a decoder for one version of a message.
 
-        With `careful`, this is a fast decoder that passes difficult input to `careful`. Without it, this is the careful
-        decoder itself.
+        `careful` is the slower decoder that can handle all input. If it is given, generate a fast decoder that falls
+        back to it for difficult input. Otherwise, generate the careful decoder itself.
         """
         schema = schema_of(cls)
         self.version = version

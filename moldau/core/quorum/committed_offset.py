@@ -1,8 +1,9 @@
 """Stores the committed offset of a replica's metadata log, so that the offset survives a restart.
 
 In Raft, a follower truncates any records that the leader lacks. This assumes that a majority of the voters never loses
-committed records. But if a majority loses its disks, it starts a new log that reuses the same epochs and offsets. So a
-follower checks that each new leader has the follower's last committed batch, and never truncates below that batch.
+committed records. But if most voters lose their disks, they start a new log that reuses the old epochs and offsets. A
+follower with the old log would then truncate committed records. So a follower checks that each new leader has the
+follower's last committed batch, and never truncates below that batch.
 
 The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of the last
 committed batch. The file is replaced atomically, at most once a second, so its offset is only a lower bound. The file

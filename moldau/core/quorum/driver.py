@@ -558,8 +558,8 @@ class QuorumDriver(QuorumReplica):
         """Raise StorageError if this node is not the sole voter and has no way to reach the other voters."""
         voters, me = self.voters, self.me
         others = [voter for voter in voters.voters if voter.key.id != me.id]
-        # A node that began as a single-node cluster has no addresses of other voters in its settings. It finds them in
-        # its log instead.
+        # A node that began as a single-node cluster has no addresses of other voters in its settings. It finds the
+        # addresses in its log instead.
         has_grown = bool(others and self.nodes.endpoints) and all(voter.endpoints for voter in others)
         knows_others = has_grown or self.nodes.voters or self.nodes.bootstrap
         if voters.is_alone(me) or (self.host.links is not None and knows_others):

@@ -276,7 +276,7 @@ class QuorumFetcher:
         return True
 
     def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:
-        """Halt this node if the leader's response shows that it lacks the committed batch `anchor`.
+        """Halt this node if the leader's response shows that the leader lacks the committed batch `anchor`.
 
         If that batch is already part of the leader's snapshot, it cannot be compared. The leader is then accepted.
         """

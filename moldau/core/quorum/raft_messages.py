@@ -51,8 +51,8 @@ class QuorumLeadership(NamedTuple):
         - The leader's endpoints are unknown.
         - The asking node is itself the leader, but may not know this. For example, it may have lost its disk.
 
-        The request may show that the asking node remembers leading an epoch. Pass that epoch as `led`. The second case
-        does not apply to that epoch.
+        `led` is an epoch that the asking node remembers leading, according to its request. If `led` is the current
+        epoch, the node knows that it is the leader, so the second case does not apply.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)

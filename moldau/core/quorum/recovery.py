@@ -5,8 +5,8 @@ This jump fences the old voters: a replica whose log ends before the jump never 
 only fetch the snapshot, which lists the new voters.
 
 The header of that snapshot, and of every later snapshot, says where the survivor's log ended. A replica with a longer
-log stops instead of dropping records, until the operator accepts the loss. The file `rejoin` beside the log records
-this decision:
+log would lose records by loading the snapshot. It therefore stops until the operator accepts that loss. The file
+`rejoin` beside the log records this decision:
 
     EPOCH OFFSET            the log end that may be dropped
 

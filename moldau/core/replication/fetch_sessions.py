@@ -333,10 +333,11 @@ class FetchSessionCache:
         self._use(session, now_ms)
 
     def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
-        """Make the leader process a follower's session offsets again, after a fetch of `topics` outside the session.
+        """Make the leader reread the offsets in a follower's fetch session, if that session covers any of `topics`.
 
-        That other request may have been delayed, and so may have given the leader stale offsets. The follower does not
-        resend unchanged offsets within a session, so the offsets stored in the session must be processed again.
+        Call this when the follower has fetched `topics` outside the session. That request may have been delayed, and so
+        may have given the leader stale offsets. The follower does not resend unchanged offsets within a session, so the
+        offsets stored in the session must be processed again.
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):

@@ -1,9 +1,9 @@
 """Tracks new replicas during their *first copy*: the time from starting empty until they first join the ISR.
 
 A leader change during that time is dangerous on a compacted topic. The replica may have copied a value from the old
-leader, and the new leader may already have removed the tombstone that deletes this value. So the replica must start
-over. A compacted log has the empty marker file FIRST_COPY_FILE until it is in sync, so that this rule also works after
-a restart.
+leader, and the new leader may already have removed the tombstone that deletes this value. The replica would then keep
+the deleted value, so it must start its copy over. A compacted log has the empty marker file FIRST_COPY_FILE until it is
+in sync, so that this rule also works after a restart.
 """
 
 from __future__ import annotations

@@ -9,8 +9,8 @@
 Each step is derived from the metadata and the disk, so a repair continues after a crash at any point.
 
 A damaged replica that is alone in the ISR keeps leading until another replica is eligible. Most of its records are
-readable, and no other replica has them all. But a log that lost its newest records must not lead, because the other
-replicas would then truncate those records too.
+readable, and no other replica is known to have all committed records. But a log that lost its newest records must not
+lead, because the other replicas would then truncate those records too.
 """
 
 from __future__ import annotations

@@ -423,7 +423,7 @@ class ReplicaManager:
     def _stop_leading(self, partition: LedPartition) -> LedPartition:
         """Close a leader replica, and return what should take its place in the list of led partitions.
 
-        That is normally None. If the log is offline, it is the closed replica.
+        That is normally None. If the log is offline, the closed replica itself is returned.
         """
         if partition is None or partition.closed:
             return partition

@@ -11,7 +11,7 @@ A checkpoint runs these steps strictly in order:
 3. Save the recovery points, if they are due.
 4. Save the written points.
 
-A crash between two steps leaves the older points, and every file that they refer to.
+A crash between two steps is safe: the older points and all files that they need are still on disk.
 
 A "page-cache log" is a log whose durability is `page-cache`: it acknowledges records without syncing them.
 If such a log has only a few new batches, the index and snapshot files are not rewritten. Recovery scans the headers of

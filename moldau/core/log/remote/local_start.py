@@ -46,7 +46,7 @@ class LocalStart:
         """
         log = self._log
         prepared = 0 if self._prepared[1].gone else self._prepared[0]
-        # Wait while a checkpoint is running, because it may be writing the same snapshot.
+        # Wait while a checkpoint is running, because it may be writing the producer snapshot at `offset` too.
         if prepared < offset and not self._is_running and not log.checkpoint.captured:
             self._is_running = True
             log.checkpoint.block()

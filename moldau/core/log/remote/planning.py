@@ -42,8 +42,9 @@ def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
 def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
     """Return the offset up to which the remote segments match the local log, or None if they have diverged.
 
-    Equal records are not enough: after a backup is restored, a transaction may end differently. The log must therefore
-    also have the markers that ended a segment's transactions. May raise OSError or CorruptData.
+    Equal records are not enough. After a backup is restored, a transaction that had committed may be aborted instead.
+    So the local log must also have the original commit or abort markers of each uploaded segment's transactions. May
+    raise OSError or CorruptData.
     """
     reached = manifest.position_of(log.written_offset)
     local = range(manifest.position_of(log.start_offset), reached)
@@ -115,10 +116,11 @@ def with_segment(manifest: Manifest, segment: RemoteSegment, log: PartitionLog) 
 
 
 def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
-    """Remove the remote segments after the local start offset from a manifest, and return the result.
+    """Return the manifest without the remote segments that come after the local start offset.
 
     This is for a log that has diverged from its remote segments. If the leader epochs differ even at the local start
-    offset, all segments are removed. Their objects stay in the bucket, and their names are added to `Manifest.kept`.
+    offset, all segments are removed. The removed segments stay in the bucket, and their names are added to
+    `Manifest.kept`.
     """
     end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
     count = manifest.position_of(end) if is_shared else 0

@@ -2,8 +2,8 @@
 
 The copies only save time, because a replica can rebuild the index from the remote records. A manifest lists at most two
 copies. The first is the newest copy that covers only uploaded records, and every replica can use it. The second also
-covers records that are not uploaded yet, and that could still be lost. So each copy stores the leader epoch of its last
-record. A replica uses the copy only if that epoch matches its own log.
+covers records that are not uploaded yet. Those records could still be lost, and other records could get their offsets.
+So each copy stores the leader epoch of its last record. A replica uses the copy only if that epoch matches its own log.
 """
 
 from __future__ import annotations

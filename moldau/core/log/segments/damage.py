@@ -1,8 +1,8 @@
 """Damage in a partition's log, and the file that remembers missing records across restarts.
 
 Replication decides how to repair the damage. A corrupt batch is not recorded in the file, because the next read finds
-it again. Missing records must be recorded. They are detected by comparing the log with its checkpoints and indexes.
-Those files are rewritten after startup, so the next start would not notice the loss.
+it again. Missing records must be recorded. A starting broker detects them by comparing the log with its checkpoints and
+indexes. It then rewrites those files to match the remaining records, so the next start would not notice the loss.
 
     <partition>/moldau-damaged, one line:   <kind> <first missing offset> <offset after the last> <reason>
 """

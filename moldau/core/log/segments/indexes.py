@@ -6,8 +6,8 @@ descriptors for their indexes.
     .index      int32 last offset of a batch, relative to the segment's base | int32 position of that batch
     .timeindex  int64 largest timestamp so far | int32 relative last offset of the batch that has it
 
-Entries are written before the checkpoint that covers them. After a crash, later entries are dropped and rebuilt from
-the log.
+Entries are written before the checkpoint that covers them. After a crash, the entries beyond the last checkpoint are
+dropped and rebuilt from the log.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ If a file has grown, `fdatasync` also waits for the file system's journal, and t
 To avoid this, the active segment of a durable log is extended with zeros in advance. The zeros are trimmed when the log
 is rolled, paused or closed, or has been idle for a short time. After a crash, recovery trims them.
 
-An ordinary append would land after the zeros, so all writes must use `Preallocation.write` while they exist.
+An ordinary append would land after the zeros, so all writes must use `Preallocation.write` until the zeros are trimmed.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ After a clean shutdown, its replicas remain eligible leaders (KIP-966). After a 
 if its directory still exists and its topic syncs each record to disk before acknowledging it.
 
 A second process with the same broker id is rejected while the first has a valid session. The exception is a process
-that uses a log directory of the first process. Directories are locked, so the first process must have exited. This
-exception does not apply to a delayed request from a process that has already been replaced.
+that uses a log directory of the first process. A running broker locks its directories, so this proves that the first
+process has exited. This exception does not apply to a delayed request from a process that has already been replaced.
 """
 
 from __future__ import annotations
@@ -207,8 +207,9 @@ def _in_sync_before_outage(
     min.insync.replicas=1, only the last replica normally stays eligible as leader, because it could have committed
     records alone.
 
-    That cannot have happened if all ISR members were already down when this controller became active. All their logs
-    are then complete. A broker was already down if it sent this controller no heartbeat before it restarted.
+    But if all ISR members were already down when this controller became active, no member can have committed records
+    alone. All their logs are then complete. A broker was already down if it sent this controller no heartbeat before it
+    restarted.
     """
     old_image, heard = takeover
     old_topic = old_image.topics_by_id.get(topic.id)

@@ -7,9 +7,9 @@ The data is stored as dynamic configs, which Apache Kafka and earlier releases k
   is removed when a broker registers with it.
 - DIRECTORIES (per broker) lists the log directories of a node that was removed.
 
-A removed node's registration is rejected until the node explicitly asks to rejoin (`server/cluster/departure.py`). The
-controller enforces this even for a node that was running when it was removed. Such a node may have crashed before it
-learned of the removal. The node is identified by its log directories, because its id may have been reused.
+A removed node's registration is rejected until the node explicitly asks to rejoin (`server/cluster/departure.py`). A
+node that was running when it was removed may have crashed before it learned of the removal. The controller therefore
+applies the rule to such a node too. The node is identified by its log directories, because its id may have been reused.
 """
 
 from __future__ import annotations

@@ -88,8 +88,8 @@ class DeadLetterPolicy(NamedTuple):
         removed later, in responses to the tenant.
 
         `prefix` is the text with which dead-letter topic names must start. Pass it only when validating a new setting,
-        because a stored setting may no longer start with it. For example, `dlq.jobs` becomes `red.dlq.jobs` if the
-        tenant `red` is deleted and its topics are kept.
+        because a stored topic name may no longer have that prefix. For example, `dlq.jobs` becomes `red.dlq.jobs` if
+        the tenant `red` is deleted and its topics are kept.
         """
         tenant = owner_of(self.image.tenants, group_id)
         stored = name if tenant is None else tenant.prefix + name

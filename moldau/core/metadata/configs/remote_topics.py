@@ -3,7 +3,7 @@
 Objects are deleted only if the metadata records a deletion. It is not enough that a topic is missing from the metadata,
 because the metadata may have been restored from an older backup. When a tiered topic is deleted or its tiering is
 disabled, its folder is added to the metadata entry DELETIONS. The active controller removes the folder from DELETIONS
-once its objects are gone. `topics/deleted_topics.py` delays this for deleted topics.
+once its objects are gone. `topics/deleted_topics.py` keeps a deleted topic's objects for a while first.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ def own_folder(image: MetadataImage, name: str, after: Mapping[str, str]) -> dic
     """Return the config that gives a topic its own folder in remote storage, if one is needed.
 
     A folder is needed if the new configs (`after`) enable tiering, and the topic may be a mirror's copy. Such a copy
-    has the same topic id as its source and as earlier copies, so the id cannot serve as the folder's name. A possible
-    copy is recognized by a leader epoch of at least HISTORY_GAP, which also works after the mirror is promoted.
+    has the same topic id as its source and as earlier copies, so the id cannot serve as the folder's name. A topic may
+    be a copy if its leader epoch is at least HISTORY_GAP. This test still works after the mirror is promoted.
     """
     is_enabled = is_tiered(after) and not is_tiered(image.config(ResourceType.TOPIC, name))
     if not is_enabled or origin(after) or image.topics_by_name[name].partitions[0].leader_epoch < HISTORY_GAP:

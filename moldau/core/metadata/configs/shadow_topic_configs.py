@@ -1,9 +1,9 @@
 """Keeps shadow copies of Moldau-only topic configs, so that Apache Kafka nodes do not drop them.
 
 Apache Kafka skips unknown topic configs, so they are missing from its snapshots. A Moldau node that starts from such a
-snapshot would lose them, and would for example stop checking appends to an event store. However, Kafka keeps all broker
-configs, even for a broker that does not exist. So each Moldau-only topic config is also written as a config of broker
--1, with the topic's id in its name. If the topic's config is missing, replay restores it from that copy.
+snapshot would lose these configs, and would for example stop checking appends to an event store. However, Kafka keeps
+all broker configs, even for a broker that does not exist. So each Moldau-only topic config is also written as a config
+of broker -1, with the topic's id in its name. If the topic's config is missing, replay restores it from that copy.
 """
 
 from __future__ import annotations

@@ -184,7 +184,7 @@ class ClusterControlManager:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
         # A delayed heartbeat must not unfence a broker that has exited since sending it. Heartbeats with want_fence
-        # skip this check, because a restarted broker uses them to report that its old process is dead.
+        # skip this check, because a restarted broker sends such a heartbeat to report that its old process is dead.
         if (
             fenced
             and not request.want_fence

@@ -339,8 +339,8 @@ class MetadataWriter:
         for waiting in refused:
             waiting.pending.complete(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
         if len(self.quorum.voters.ids) > 2:  # only if the other voters can form a majority without this node
-            # Resign, because a controller that cannot write cannot even fence a broker. The other voters would not
-            # replace it as long as it responds to their fetches.
+            # Resign, because a controller that cannot write cannot even fence a broker. Without the resignation, the
+            # other voters would elect no new leader, because this node still responds to their fetches.
             self.quorum.host.defer(self.quorum.resign)
 
     def _take_snapshot_when_due(self) -> None:

@@ -2,9 +2,9 @@
 
 A promotion turns the read-only copies into ordinary topics. It has two steps, and each raises the leader epochs. After
 the first step, the leaders abort open transactions in an epoch that the source has not used. The second step makes the
-topics writable, and its jump in the epoch makes all replicas forget the source's producers. The admin client waits
-between the steps until every partition is sealed, which means that it has no open transactions and its in-sync replicas
-are equal.
+topics writable, and its jump in the epoch makes all replicas forget the source's producers. Between the steps, the
+admin client waits until every partition is sealed. A sealed partition has no open transactions, and its in-sync
+replicas have identical logs.
 """
 
 from __future__ import annotations

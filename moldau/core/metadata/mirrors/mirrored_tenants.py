@@ -16,10 +16,10 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
 def topics_awaiting_tenants(image: MetadataImage, config: MirrorConfig, topics: Iterable[TopicImage]) -> dict[str, str]:
-    """Return the mirror settings that name the owner of each topic whose tenant exists only at the source.
+    """Find the topics whose tenant exists only at the source. Return mirror settings that record their owners.
 
-    They are stored when the mirror is promoted. Without them, the copied topics would then look like local topics whose
-    names happen to start with the tenant's prefix.
+    These settings are stored when the mirror is promoted. Without these settings, the promoted topics would look like
+    local topics whose names happen to start with the tenant's prefix.
     """
     missing = set(config.source_tenants).difference(image.tenants)
     owners = {topic.id: topic.name.partition(NAME_SEPARATOR)[0] for topic in topics if NAME_SEPARATOR in topic.name}

@@ -1,7 +1,7 @@
 """Decides how a mirror creates or updates its copy of a source topic.
 
-The copy has the source's topic id. Its leader epoch is never below the source's, because the copied batches keep their
-epochs, and neither followers nor consumers accept an epoch that has not begun.
+The copy has the source's topic id. Its leader epoch is never below the source's. The copied batches keep the source's
+epochs, and followers and consumers reject an epoch that is higher than the partition's current one.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Elects the leader of a leaderless partition by comparing the logs of its replicas.
 
 After a crash, a damaged batch above the last checkpoint looks like an incomplete write, and recovery truncates the log
-there. Such a replica may still be elected. As the leader, it would make intact replicas truncate their logs too. To
-prevent this, brokers report their log end offsets in their heartbeats while a partition has no leader. The controller
-uses these rules:
+there. The replica may thus have lost committed records, but still be eligible. If it became the leader, it would make
+intact replicas truncate their logs too. To prevent this, brokers report their log end offsets in their heartbeats while
+a partition has no leader. The controller uses these rules:
 
 1. An eligible replica that has been in sync since its last crash is "confirmed", and is elected at once.
 2. Otherwise, wait until all eligible replicas and at least two replicas in total have reported, or until a timeout.

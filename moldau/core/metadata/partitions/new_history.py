@@ -1,8 +1,9 @@
 """Raises a partition's leader epoch above any epoch that another copy of the partition may have used.
 
 After a restore from a backup or the promotion of a mirror, new records may get the offsets of lost records. Readers can
-tell them apart only if their leader epochs differ. The lost epochs are unknown, so the new epoch is derived from the
-clock. That value rises by one per second, which is faster than leaders change.
+tell the new records from the lost ones only if their leader epochs differ. The epochs of the lost records are unknown,
+so the new epoch is derived from the clock. An epoch from the clock rises by one per second, which is faster than
+elections raise an epoch.
 """
 
 from __future__ import annotations

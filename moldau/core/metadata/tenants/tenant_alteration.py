@@ -1,6 +1,6 @@
 """Creates, changes and deletes tenants through IncrementalAlterConfigs.
 
-Setting `id` to the empty string creates a tenant, and deleting `id` deletes it. If the deletion also sets
+Setting `id` to the empty string creates a tenant, and deleting `id` deletes the tenant. If the deletion also sets
 `keep.data=true`, the tenant's topics and groups stay under their full names.
 
 A tenant can be created only if every broker and voter has an authorizer and supports tenants. The feature

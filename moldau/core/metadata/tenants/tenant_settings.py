@@ -30,8 +30,8 @@ _RATES = ("max.produce.bytes.per.second", "max.fetch.bytes.per.second", "max.req
 def settings_problem(settings: Mapping[str, str], before: Mapping[str, str]) -> str | None:
     """Return why a tenant's settings are invalid, or None if they are valid.
 
-    Values that are the same in `before` are not validated. A later release may have written values that this release
-    does not know.
+    `before` holds the stored settings. Unchanged values are not validated, because a later release may have written
+    values that this release does not know.
     """
     for key, value in settings.items():
         problem = None if before.get(key) == value else _problem(key, value)

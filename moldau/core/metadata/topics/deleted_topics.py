@@ -1,9 +1,9 @@
 """Tracks the deleted tiered topics that can still be restored.
 
-Such a topic's folder in remote storage is listed in the metadata entry DELAYED. A restore removes it from that list. A
-purge moves it to the entry DELETIONS. The controller handles restores and purges in the order of the metadata log, and
-deletes objects only after the move is committed. So a restore either gets all objects or is rejected. Release 0.4
-ignores DELAYED.
+Such a topic's folder in remote storage is listed in the metadata entry DELAYED. A restore removes the folder from that
+list. A purge moves the folder to the entry DELETIONS. The controller handles restores and purges in the order of the
+metadata log, and deletes objects only after the move is committed. So a restore either gets all objects or is rejected.
+Release 0.4 ignores DELAYED.
 """
 
 from __future__ import annotations

@@ -11,9 +11,10 @@ A running broker reports its files and their sizes at that instant (`BackupSnaps
 them with hard links. A stopped broker's files are used as they are. Closed segments never change, so they are
 hard-linked from the log directory or from an earlier backup where possible. All other files are copied.
 
-The nodes of a cluster are backed up at slightly different instants. If the backup of a share group's state were newer
-than the backup of its dead-letter topic, a restore would lose dead letters. So each node backs up `__share_group_state`
-first, waits for the other nodes to do the same, and then backs up everything else.
+The nodes of a cluster are backed up at slightly different instants. A share group's state must not be newer than its
+dead-letter topic. Otherwise the restored state could list a record as finished although its dead letter is missing. So
+each node first backs up `__share_group_state`. It gives the other nodes time to back up that topic too, and then backs
+up everything else.
 """
 
 from __future__ import annotations

@@ -130,7 +130,7 @@ class StagingArea:
                     self._take(partition.name, name)
                 elif (run := parse_stream_run_file(name)) is not None and run[1] <= partition.end_offset:
                     # A merge may have just deleted this stream index file. That is harmless, because the broker
-                    # rebuilds it at startup.
+                    # rebuilds missing index files at startup.
                     self._take(partition.name, name)
         if partition.name == METADATA_DIRECTORY:
             self.take_metadata_snapshots()

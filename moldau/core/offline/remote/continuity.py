@@ -21,9 +21,9 @@ class Findings(NamedTuple):
 def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Findings:
     """Check that a partition's manifest has no gaps and lists all uploaded segments.
 
-    `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. They must be
-    determined before this call. The manifest is read last, so a correct manifest lists them all. Raise RemoteError if
-    the object store fails.
+    `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. The caller must
+    determine these offsets before this call. The manifest is read afterwards, so a correct manifest covers them all.
+    Raise RemoteError if the object store fails.
     """
     folders = bucket.store.folders(path)
     try:

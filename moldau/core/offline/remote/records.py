@@ -32,12 +32,12 @@ def kept_records(
 ) -> Iterator[list[Record]]:
     """Yield, batch by batch, the committed records that exist only in an abandoned version of a partition's log.
 
-    Read the first of the abandoned versions in `histories`. Skip each record that is also in another of these versions
-    or in the current log. Such duplicates exist because a broker uploads its local records again after it takes over
-    the bucket.
+    `histories` lists abandoned versions of the log. The records come from `histories[0]`. A record is skipped if it is
+    also in another history or in the current log. Such duplicates exist because a broker uploads its local records
+    again after it takes over the bucket.
 
-    `warn` is called if duplicates cannot be ruled out, because that part of the current log is not uploaded yet.
-    `complain` is called for each damaged object.
+    Only the uploaded part of the current log can be compared. `warn` is called if yielded records may also be in the
+    part that is still local. `complain` is called for each damaged object.
     """
     path, manifest, (history, *later) = topic.path(partition), topic.manifests[partition], histories
     for problem in history.problems.get(partition, ()):

@@ -177,8 +177,8 @@ class ConditionalLog:
         keeper = self._keeper
         if not keeper.closed:
             return self._refusal
-        # Do not reload if another index has been registered for the log. This broker is then no longer the partition's
-        # leader.
+        # If the log has another index by now, this broker is no longer the partition's leader. Do not reload in that
+        # case.
         if keeper.reloadable and not self._log.offline and self._log not in keeper.memory.owners:
             self._begin_loading()
         return self._refusal or _LOADING

@@ -141,7 +141,7 @@ class Follower(LocalReplica):
     def _append(self, answer: PartitionData) -> Refusal | None:
         """Append the fetched records, and return a Refusal on failure.
 
-        The log is restarted in two cases:
+        In two cases, the local log is replaced by an empty log:
 
         - During the replica's initial copy, a new leader has compacted records that were not copied yet.
         - The log is empty, and its start offset is inside the first fetched batch.

@@ -5,8 +5,9 @@ unchanged, with the source's leader epoch. Unlike a follower, it never truncates
 cannot continue, it stops. The stopped state is not persisted, because a new leader would run into the same problem and
 stop too.
 
-Leader epochs reveal most divergences, but a source that was restored from a disk snapshot repeats its epochs. So after
-each interruption, the last copied record is fetched again and compared before anything is appended.
+Leader epochs reveal most divergences, but a source that was restored from a disk snapshot can write different records
+in an epoch that it has used before. So after each interruption, the last copied record is fetched again and compared
+before anything is appended.
 """
 
 from __future__ import annotations
@@ -201,7 +202,7 @@ class MirroredPartition:
         """Return whether the mirror may have missed tombstones or transaction markers, because the source removed them.
 
         This is assumed if two conditions hold. Copying was interrupted for longer than tombstones and markers are kept.
-        In addition, the missed records have gaps.
+        In addition, the records that are fetched afterwards have offset gaps.
         """
         config = self.log.config
         if config.compacted and self.log.size:
@@ -295,9 +296,9 @@ class MirroredPartition:
 def _last_contact_ms(partition_log: PartitionLog, created_ms: int) -> int:
     """Return a time up to which a compacted, mirrored log has all of the source's tombstones, or 0 if unknown.
 
-    The file's modification time alone could be too late, because a restart, a reassignment or a partial catch-up also
-    updates it. It is therefore capped at the newest record's timestamp. The cap is at least `created_ms`, because
-    nothing can have been missed before the mirror was created.
+    The result is based on the modification time of the last segment file. That time can be too late, because a restart,
+    a reassignment or a partial catch-up also writes the file. So the time is capped at the newest record's timestamp.
+    The cap is at least `created_ms`, because no tombstone can have been missed before the mirror was created.
     """
     for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
         if segment.size:

@@ -1,9 +1,10 @@
 """Decides when a leader that restarted after a crash must hand over to a follower with a longer log.
 
-Recovery cannot detect missing records above the last checkpoint. Normally the controller notices such a loss by
-comparing the logs of all replicas. If it could not, the loss first shows when a follower has more records than the
-leader. These records may never have been committed, so the leader is not marked as damaged. Instead, it changes the ISR
-to itself and that follower, and then steps down. This is safe whether or not the records were committed.
+A crash can remove records after a log's last checkpoint, and recovery cannot tell that they existed. Normally the
+controller notices such a loss by comparing the logs of all replicas. If that comparison was not possible, the loss
+first shows when a follower has more records than the leader. These records may never have been committed, so the leader
+is not marked as damaged. Instead, the leader makes itself and that follower the only ISR members, and then steps down.
+This is safe whether or not the records were committed.
 """
 
 from __future__ import annotations

@@ -66,8 +66,8 @@ def _is_tenants(tenant: Tenant, entity: list[AlterEntityData]) -> bool:
 def create_token(handler: Handler, ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
     """Require CREATE_TOKENS on the token's owner, unless the owner is the requester (KIP-373).
 
-    A member of user groups cannot create a token for itself. A login with the token would belong to no groups, and
-    would therefore bypass their DENY ACLs.
+    A user who belongs to user groups cannot create a token for their own account. A login with the token would belong
+    to no groups, and would therefore bypass the DENY ACLs of the user's groups.
     """
     owner = owner_of(ctx, request)
     if ctx.principal_groups and owner == ctx.principal:

@@ -86,9 +86,10 @@ class Moves:
     def cancel_hopeless(self, states: Mapping[int, BrokerState]) -> None:
         """Cancel moves to a broker that is gone, so that they can be planned again.
 
-        A move is not cancelled if another of its new replicas is already in sync. That replica may be the leader by
-        now, and the ISR would shrink without it. Instead, the missing broker is removed from the move's target. If the
-        move would have removed a replica, that replica stays in place of the missing broker.
+        There is one exception: another new replica of the move may already be in sync. Cancelling would remove that
+        replica, which would shrink the ISR and might remove the leader. So the move continues, and only the missing
+        broker is removed from its target. If the move would have removed a replica, that replica stays in place of the
+        missing broker.
         """
         cancelled, shortened = [], []
         for place, state in list(self._partitions()):

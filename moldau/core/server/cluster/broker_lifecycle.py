@@ -274,8 +274,8 @@ class BrokerLifecycleManager:
         """Register again if this process's registration was replaced, or removed by an operator.
 
         Two kinds of request can replace the registration: a delayed request from this broker's previous process, and a
-        retry from this process whose response was lost. A second node with the same id cannot, because the controller
-        rejects it while this broker sends heartbeats.
+        retry from this process whose response was lost. A second node with the same id cannot replace the registration.
+        The controller rejects such a node while this broker sends heartbeats.
         """
         if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
             self.stop()  # an unregistered broker has no partitions to hand over

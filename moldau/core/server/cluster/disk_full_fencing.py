@@ -36,7 +36,8 @@ class DiskFullFencing:
         self._is_full = is_full
         self.wanted = False
         self._due_ms: int | None = None  # when this broker's turn to be fenced comes
-        # The metadata offset and the number of full disks at the last evaluation. It is repeated only if they change.
+        # The metadata offset and the number of full disks at the last evaluation. The evaluation is repeated only if
+        # one of these changes.
         self._seen: tuple[int, int] | None = None
 
     def reset(self) -> None:

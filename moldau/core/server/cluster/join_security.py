@@ -1,6 +1,7 @@
 """Derives a joining node's security settings from the settings of a running broker, without I/O.
 
-A node that lacks them cannot log in to the others, or would serve the cluster's data without logins and ACLs.
+Without these settings, the node could not log in to the other nodes, or it would serve the cluster's data without
+logins and ACLs.
 """
 
 from __future__ import annotations
@@ -82,7 +83,8 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     settings = {name: value for name, value in security.settings.items() if not (has_key and _KEY_STORE.search(name))}
     if has_key:  # the node's key store probably has the same format as the cluster's
         settings |= {name: value for name, value in security.settings.items() if name.endswith("keystore.type")}
-    # A broker that has run alone so far may not have the configured inter-broker listener. Use its first listener then.
+    # If the cluster has had only one broker so far, that broker may lack the configured inter-broker listener. Use its
+    # first listener then.
     if security.listeners and inter_broker_name(settings) not in security.listeners:
         settings["inter.broker.listener.name"] = security.listeners[0]
     used = {inter_broker_name(settings), *_listener_names(own.get("listeners"))}
