@@ -217,8 +217,9 @@ class WorkerSession:
     def _has_finished(self, end: InputEnd, idle_s: float) -> bool:
         """Return whether a run with `once` may end. Call this after a commit that had nothing to do.
 
-        A process that has all partitions ends as soon as it has reached their ends. It must be idle for a while if
-        offsets cannot show what is still to come: from other instances, open transactions, or timed early results.
+        A process that has all partitions ends as soon as it has reached their ends. But offsets do not always show
+        whether more work will come. Other instances, open transactions and timed early results can all add work. In
+        those cases, the process ends only after it has been idle for a while.
         """
         if idle_s > ONCE_IDLE_S:
             if not end.have_others_caught_up(self.group.open, self._committed_ms):
@@ -302,9 +303,9 @@ class WorkerSession:
     def _check_history(self) -> bool:
         """Check for lost offset commits after an interrupted fetch.
 
-        Raise KafkaError if the group has lost offsets that this session committed. This detects a restore from a disk
-        snapshot, which does not raise the leader epochs. Checking the input records is not enough, because they may
-        have survived while their results were lost.
+        Raise KafkaError if the group has lost offsets that this session committed. This happens if the cluster was
+        restored from a disk snapshot. The leader epochs do not show such a restore. The input records may not show it
+        either, because they may have survived while their results were lost.
 
         Return False if the group's coordinator is moving. The check must then be repeated.
         """

@@ -128,7 +128,7 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     # ignored, because the sink resumes from the target's offsets.
     with suppress(KafkaException, MoldauError):
         cluster.commit(group_of(config.name), {(topic, number): at for (topic, number), at in offsets.items()})
-    kept = "Its target keeps the lost records, even if a source sends them again"
+    kept = "Its target still has the records that the topic lost, so resending them can add duplicates"
     return f"continues {listed_offsets(offsets)}. {kept}" + (f". {advice}" if advice else "")
 
 
