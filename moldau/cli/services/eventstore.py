@@ -279,7 +279,8 @@ def delete(connection: Connection, topic: str, stream: str, expected: int) -> No
         return kept
 
     kept = _with_log(log, run)
-    message(f"{stream} is deleted; " + (f"it is only hidden: {kept}" if kept else "the cleaner will remove its events"))
+    effect = f"its events stay in storage: {kept}" if kept else "the cleaner will remove its events"
+    message(f"{stream} is deleted; {effect}")
 
 
 @eventstore.command()

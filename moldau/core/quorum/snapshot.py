@@ -1,6 +1,6 @@
 """Reads and writes metadata snapshots in Kafka's format, as `<end offset>-<epoch>.checkpoint` beside the log.
 
-    control batch   SnapshotHeader, KRaftVersion and Voters when voters are logged
+    control batch   SnapshotHeader; in a dynamic quorum also KRaftVersion and Voters
     data batches    the records that rebuild the state
     control batch   SnapshotFooter
 

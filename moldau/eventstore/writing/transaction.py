@@ -122,14 +122,14 @@ class Transaction:
         Args:
             stream: The name of the stream.
             events: One or more events of the store's types.
-            expected: The version that the stream must have, including this transaction's events, or None for any.
+            expected: The stream's version before this call, or None for any. Earlier appends of this transaction count.
             metadata: Values that are stored as JSON with these events, in addition to the transaction's.
 
         Returns:
             The stream's version including the new events.
 
         Raises:
-            InvalidEvent: An event would change when stored, or the metadata is not JSON.
+            InvalidEvent: An event would not read back unchanged, or the metadata is not JSON.
             Conflict: The stream's version is not `expected`.
         """
         stream = writable_stream(stream)

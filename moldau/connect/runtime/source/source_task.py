@@ -277,7 +277,10 @@ class SourceTask:
             logger.debug("the producer of %s has failed: %s", self._config.name, error)
 
     def _work(self, source: SourceConnector) -> bool:
-        """Poll, produce and commit in a loop. Return True at the end or on a stop, and False at the time limit."""
+        """Poll, produce and commit in a loop.
+
+        Return True if no work is left or the task was stopped, and False if the time limit ended the loop.
+        """
         interval_s = (self._settings.interval_ms if self._transactional else self._worker.commit_ms) / 1000
         if self._settings.boundary == "poll":
             interval_s = 0.0

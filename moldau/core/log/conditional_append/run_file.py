@@ -1,6 +1,6 @@
 """Reads and encodes runs: the sorted, immutable files of the stream index.
 
-A run has the index entries that were committed between two offsets of a partition. An entry's name is its lookup key,
+A run has the index entries that were committed between two offsets of a partition. Entries are looked up by a name,
 such as the hash of a stream's key. Entries are grouped into blocks, and blocks into sections. Each section ends with a
 page, which is a lookup table for its blocks. `RunScope` explains the footer's fields. The layout is:
 

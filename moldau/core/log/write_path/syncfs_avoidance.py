@@ -28,10 +28,10 @@ class SyncfsAvoidance:
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
         """Return whether to sync the dirty files separately, instead of with one syncfs.
 
-        `syncs` is the number of separate calls that this would take.
+        `syncs` is the number of separate syncs that the files need.
 
-        Each call earns a little credit, as in a token bucket, and separate syncs spend it. They are charged even if
-        this method returns False, so that a steady load on many files keeps using syncfs. A sync of the metadata log
+        A token bucket limits separate syncs, and each call of this method refills it a little. Tokens are spent even if
+        the result is False, so that a steady load on many files keeps using syncfs. A sync of the metadata log
         (`has_metadata`) is free, so that administrative requests do not change how records are synced.
         """
         extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)

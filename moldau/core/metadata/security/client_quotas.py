@@ -164,7 +164,7 @@ def is_host(text: str) -> bool:
 def address_of(host: str) -> str:
     """Return a host's IP address in the form that connections report.
 
-    Host names other than `localhost`, which Kafka may have stored, are returned unchanged.
+    Kafka may have stored a host name instead. Only `localhost` is resolved; other names are returned unchanged.
     """
     try:
         return str(ip_address(host))
