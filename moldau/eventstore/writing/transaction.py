@@ -122,7 +122,7 @@ class Transaction:
         Args:
             stream: The name of the stream.
             events: One or more events of the store's types.
-            expected: The stream's version before this call, or None for any. Earlier appends of this transaction count.
+            expected: The version that the stream must have after this transaction's earlier appends, or None for any.
             metadata: Values that are stored as JSON with these events, in addition to the transaction's.
 
         Returns:

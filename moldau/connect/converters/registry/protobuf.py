@@ -1,7 +1,7 @@
 """Implements `ProtobufConverter`, and maps values between Protobuf's types and Connect's.
 
 Protobuf has no null lists or maps, so they are written as empty. A record with a null inside a list is rejected.
-Rows from change data capture keep both kinds of null, because the header `moldau.values` has their original values.
+Rows from change data capture lose nothing and are not rejected: the header `moldau.values` has their original values.
 """
 
 from __future__ import annotations
