@@ -51,6 +51,10 @@ _HIGH_BITS, _ZEROS, _TENS = (np.uint64(0x0101_0101_0101_0101 * octet) for octet 
 _POWERS = 10 ** np.arange(9)
 _PATTERN_BYTES = 16
 _AHEAD_BYTES = 2048  # how early data is prefetched
+# The fast path stops this far before the end of the data. It reads the text before a value, a quote and one more block.
+_MARGIN = 3 * BLOCK
+_GROUP = 32  # the number of objects that `_leading_members` reads together
+_DECLINED_MAX = 8  # Reading a group does not pay if more of its objects need the general parser.
 # The "layout" speeds up parsing by remembering how the first members of earlier objects were written. These constants
 # are the positions within one layout entry. A member's prefix is the text between the previous value and the member's
 # own value, such as `, "price": `.
@@ -384,17 +388,54 @@ def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, pattern
 
 
 @scanner
+def _plain_value(data: Any, begin: int, kind: int, column: int, record: Any, cells: Any, ahead: int) -> Any:
+    """Read a small non-negative integer or a plain ASCII string. Return the next position, or -1 for other values.
+
+    `cells` has the three output arrays of `project`. Nothing is stored if `column` is negative. Data is prefetched
+    `ahead` bytes early.
+    """
+    numbers, ends, present = cells
+    prefetch(data, begin + ahead)
+    if kind == INTEGER:
+        word = word_at(data, begin)
+        count, more = _digit_count(word), 0
+        if count == 8:
+            more = _digit_count(word_at(data, begin + 8))
+        end = begin + count + more
+        if (
+            rarely(not _ENDS_MEMBER[byte_at(data, end)])
+            or rarely(count == 0)
+            or rarely((byte_at(data, begin) == _ZERO) & (count > 1))
+        ):
+            return -1
+        if column >= 0:
+            number = _digits_value(word, count)
+            if more:
+                number = number * _POWERS[more] + _digits_value(word_at(data, begin + 8), more)
+            numbers[column, record], present[column, record] = number, True
+        return end
+    if rarely(kind != TEXT) or rarely(byte_at(data, begin) != _QUOTE):
+        return -1
+    end = begin + 1
+    special = special_bytes(data, end)
+    # Take one block at a time. LLVM would join two into a 512-bit vector, which slows down some CPUs.
+    while not special:
+        end += BLOCK
+        if rarely(end > len(data) - _MARGIN):
+            return -1
+        prefetch(data, end + ahead)
+        special = special_bytes(data, end)
+    end += np.int64(trailing_zeros(special))  # type: ignore[call-arg]
+    if rarely(byte_at(data, end) != _QUOTE):
+        return -1
+    if column >= 0:
+        numbers[column, record], ends[column, record], present[column, record] = begin + 1, end, True
+    return end + 1
+
+
+@scanner
 def _repeated_members(
-    data: Any,
-    at: int,
-    layout: Any,
-    entry: Any,
-    known: Any,
-    seen: Any,
-    record: Any,
-    numbers: Any,
-    ends: Any,
-    present: Any,
+    data: Any, at: int, layout: Any, entry: int, known: int, seen: int, record: Any, cells: Any
 ) -> Any:
     """Read consecutive members of a JSON object on the fast path. Stop when a member needs the general parser.
 
@@ -404,56 +445,55 @@ def _repeated_members(
     Return the next position, the next layout entry, the mask of fields seen, and whether the text before the next value
     matches.
     """
-    # Stop before the end of the data, because the loop reads ahead. It reads the text before a value, a quote, and one
-    # more block.
-    last = len(data) - 3 * BLOCK
-    while entry < known and not rarely(at > last):
+    while entry < known and not rarely(at > len(data) - _MARGIN):
         size, column = layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
         differences = different_bytes(data, at, layout[entry + _PREFIX_AT]) & (1 << size) - 1
         if rarely(differences | seen & layout[entry + _BIT]):
             break
-        prefetch(data, at + _AHEAD_BYTES)
-        begin = at + size
-        if layout[entry + _KIND] == INTEGER:
-            word = word_at(data, begin)
-            count, more = _digit_count(word), 0
-            if count == 8:
-                more = _digit_count(word_at(data, begin + 8))
-            end = begin + count + more
-            if (
-                rarely(not _ENDS_MEMBER[byte_at(data, end)])
-                or rarely(count == 0)
-                or rarely((byte_at(data, begin) == _ZERO) & (count > 1))
-            ):
-                return at, entry, seen, True
-            if column >= 0:
-                number = _digits_value(word, count)
-                if more:
-                    number = number * _POWERS[more] + _digits_value(word_at(data, begin + 8), more)
-                numbers[column, record], present[column, record] = number, True
-            at = end
-        else:
-            if rarely(layout[entry + _KIND] != TEXT) or rarely(byte_at(data, begin) != _QUOTE):
-                return at, entry, seen, True
-            end = begin + 1
-            special = special_bytes(data, end)
-            if not special:
-                end -= BLOCK
-                while not special:
-                    end += 2 * BLOCK
-                    if rarely(end > last):
-                        return at, entry, seen, True
-                    prefetch(data, end + _AHEAD_BYTES)
-                    special = special_bytes(data, end) | special_bytes(data, end + BLOCK) << np.uint64(BLOCK)
-            end += np.int64(trailing_zeros(special))  # type: ignore[call-arg]
-            if rarely(byte_at(data, end) != _QUOTE):
-                return at, entry, seen, True
-            if column >= 0:
-                numbers[column, record], ends[column, record], present[column, record] = begin + 1, end, True
-            at = end + 1
-        seen |= layout[entry + _BIT]
-        entry += _ENTRY
+        end = _plain_value(data, at + size, layout[entry + _KIND], column, record, cells, np.int64(_AHEAD_BYTES))
+        if rarely(end < 0):
+            return at, entry, seen, True
+        at, entry, seen = end, entry + _ENTRY, seen | layout[entry + _BIT]
     return at, entry, seen, False
+
+
+@scanner
+def _member_of_group(
+    data: Any, first: int, layout: Any, entry: int, kind: int, positions: Any, cells: Any, ahead: int
+) -> int:
+    """Read the member of one layout entry in `_GROUP` objects, from the index `first` on, and advance `positions`.
+
+    Return the number of objects that do not qualify for the fast path. They get a position after the data.
+    """
+    prefix, size, column = layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
+    declined = 0
+    for index in range(_GROUP):
+        at, end = positions[index], -1
+        if not (rarely(at > len(data) - _MARGIN) or rarely(different_bytes(data, at, prefix) & (1 << size) - 1)):
+            end = _plain_value(data, at + size, kind, column, np.uint64(first + index), cells, ahead)
+        positions[index] = end
+        if rarely(end < 0):
+            positions[index], declined = len(data), declined + 1
+    return declined
+
+
+@scanner
+def _leading_members(data: Any, first: int, layout: Any, stop: int, positions: Any, cells: Any) -> Any:
+    """Read the members before the layout entry `stop` in a group of objects, with `_member_of_group`.
+
+    The CPU can overlap the steps of different objects, whereas within an object each step waits for the previous one.
+    Return the next layout entry, the mask of fields seen, and whether too many objects failed at the last member.
+    """
+    entry, seen, declined, ahead = np.int64(0), 0, 0, positions[_GROUP - 1] - positions[0]
+    while entry < stop and declined <= _DECLINED_MAX and not seen & layout[entry + _BIT]:
+        if layout[entry + _KIND] == INTEGER:  # With a constant kind, each call is compiled to a tight loop.
+            declined = _member_of_group(data, first, layout, entry, np.int64(INTEGER), positions, cells, ahead)
+        elif layout[entry + _KIND] == TEXT:
+            declined = _member_of_group(data, first, layout, entry, np.int64(TEXT), positions, cells, ahead)
+        else:
+            break
+        entry, seen = entry + _ENTRY, seen | layout[entry + _BIT]
+    return entry, seen, declined > _DECLINED_MAX
 
 
 @scanner
@@ -477,11 +517,23 @@ def project(
     Return a bit mask of the columns that contain escapes, or -1 if a record may be invalid or repeats a field.
     """
     escaped, layout, known = 0, stack_numbers(_LAYOUT_SIZE), np.int64(0)
+    cells, positions = (numbers, ends, present), stack_numbers(_GROUP)
+    group_entry, group_seen, group_stop = np.int64(0), np.int64(0), _LAYOUT_SIZE
     for record in range(len(begins)):
-        at, entry, seen, field = begins[record], np.int64(0), np.int64(0), np.int64(-1)
-        while True:
+        if not record % _GROUP:
+            for index in range(_GROUP):
+                positions[index] = begins[np.uint64(record + index)] if record + index < len(begins) else len(data)
+            group_entry, group_seen, has_failed = _leading_members(
+                data, record, layout, min(known, group_stop), positions, cells
+            )
+            if has_failed:  # Later groups stop before this member, because objects that fail are read twice.
+                group_stop = group_entry - _ENTRY
+        at, entry, seen, field = positions[record % _GROUP], group_entry, group_seen, np.int64(-1)
+        if rarely(at == len(data)):
+            at, entry, seen = begins[record], np.int64(0), np.int64(0)
+        while byte_at(data, at) != _CLOSE:
             at, entry, seen, has_prefix = _repeated_members(
-                data, at, layout, entry, known, seen, np.uint64(record), numbers, ends, present
+                data, at, layout, entry, known, seen, np.uint64(record), cells
             )
             if not rarely(byte_at(data, at) != _CLOSE):
                 break

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import ctypes
 import json
-import mmap
 import random
 from collections.abc import Sequence
 from typing import Any
@@ -13,18 +11,11 @@ import numpy as np
 import pytest
 
 from moldau.streams.columnar import json_kernels as kernels
+from tests.support.guarded_buffer import guarded_buffer
 from tests.support.scale import amount
 
 NAMES = ["a", "A", "ab", "é", *("x" * size for size in range(26, 31))]  # with prefixes around the size of a block
 KINDS = [kernels.TEXT, kernels.INTEGER] * 3 + [kernels.FRACTION, kernels.LITERAL, kernels.NESTED]
-BUFFER_BYTES = 1 << 16
-
-
-def guarded_buffer() -> Any:
-    """Reading beyond its end stops the process."""
-    array = np.frombuffer(mmap.mmap(-1, BUFFER_BYTES + mmap.PAGESIZE), np.uint8)
-    assert ctypes.CDLL(None).mprotect(ctypes.c_void_p(array.ctypes.data + BUFFER_BYTES), mmap.PAGESIZE, 0) == 0
-    return array[:BUFFER_BYTES]
 
 
 def random_value(rng: random.Random, kind: int) -> Any:
@@ -63,7 +54,7 @@ def rows(data: Any, begins: Any, sizes: Any, fields: Sequence[tuple[str, int]], 
 
 @pytest.mark.slow
 def test_a_predicted_object_is_read_and_rejected_as_it_is_alone() -> None:
-    rng, buffer, accepted = random.Random(1), guarded_buffer(), 0
+    rng, buffer, accepted = random.Random(1), guarded_buffer(1 << 16), 0
     cases = amount("predicted objects", test=2_000, prove=100_000)
     for case in range(cases):
         fields = [(name, rng.choice(KINDS)) for name in rng.sample(NAMES, rng.randint(1, 4))]
@@ -78,5 +69,8 @@ def test_a_predicted_object_is_read_and_rejected_as_it_is_alone() -> None:
         alone = [rows(data, begins[at : at + 1], sizes[at : at + 1], fields, flags) for at in range(len(lines))]
         expected = None if None in alone else [row for (row,) in alone]
         assert rows(data, begins, sizes, fields, flags) == expected, lines
+        # The first group of objects teaches the layout, and the second one is read member by member.
+        order = [case % 2] * (2 * kernels._GROUP - 3) + [0, 1, 2] + [2] * (case % 3)
+        assert rows(data, begins[order], sizes[order], fields, flags) == (expected and [expected[at] for at in order])
         accepted += expected is not None
     assert accepted > cases // 10
