@@ -37,6 +37,8 @@ class RenamedFields:
 
         In a collection, only the first element is checked.
         """
+        if not isinstance(value, list | dict):
+            return
         kind = resolved(kind)
         origin, parts = get_origin(kind), [part for part in get_args(kind) if part is not NoneType]
         if origin in (Union, UnionType, Annotated):

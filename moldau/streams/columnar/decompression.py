@@ -24,7 +24,7 @@ _LZ4 = by_name("lz4").number
 _LZ4_STARTS = {bytes.fromhex("04224d186040"): 0, bytes.fromhex("04224d187040"): 4}
 _FIRST_BLOCK = 7
 _USUAL_RATIO = 3
-_REUSED_BYTES = range(1 << 20, 32 << 20)
+_REUSED_BYTES = range(1 << 20, 40 << 20)
 
 # Keeps one large buffer for reuse. A freed buffer of this size goes back to the system, which must zero it again for
 # the next fetch.

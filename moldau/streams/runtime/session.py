@@ -56,9 +56,12 @@ ONCE_IDLE_S = 1.0
 _FETCH_WAIT_MS, _ONCE_FETCH_WAIT_MS = 500, 10
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
 _PIECE_RECORDS = 1 << 16
+# The size of a partition's fetch, and of a piece after decompression. Each piece costs some milliseconds, whatever its
+# size. The size of a topic's records is guessed at first.
+_FETCH_BYTES, _PIECE_BYTES, _GUESSED_BYTES = 8_000_000, 24 << 20, 1024
 # Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
-# slow. The size of a topic's records is guessed at first.
-_PIECE_BYTES, _GUESSED_BYTES = 8 << 20, 1024
+# slow.
+_TABLE_FETCH_BYTES, _TABLE_PIECE_BYTES = 4 << 20, 8 << 20
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
@@ -104,11 +107,13 @@ class WorkerSession:
             is_repeatable=assignor.is_cooperative,
         )
         self._ends_itself = worker.once and worker.ends_itself
+        has_tables = any(step.is_table for step in worker.plan.steps)
+        self._piece_bytes = _TABLE_PIECE_BYTES if has_tables else _PIECE_BYTES
         reader = partial(BulkReader, max_wait_ms=_ONCE_FETCH_WAIT_MS if self._ends_itself else _FETCH_WAIT_MS)
         self._reader = (
             reader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
             if options.memory_bytes < _SMALL_BUDGET_BYTES
-            else reader(connection)
+            else reader(connection, partition_max_bytes=_TABLE_FETCH_BYTES if has_tables else _FETCH_BYTES)
         )
         self._reader.stops_at_new_history = True  # the next session checks and restores the state again
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
@@ -118,7 +123,7 @@ class WorkerSession:
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
         self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
-        self._has_functions = self._has_tables = False
+        self._has_functions = False
         # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
         self._records_before_kernels = KERNEL_RECORDS
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
@@ -168,7 +173,6 @@ class WorkerSession:
         """
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
-        self._has_tables = any(step.is_table for step in engine.plan.steps)
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         end = InputEnd(self._worker.connection, engine)
@@ -295,8 +299,7 @@ class WorkerSession:
     def _piece_records(self, place: Partition) -> int:
         """Return how many records of a partition may be passed to the engine at once."""
         if not self._engine.memory.is_tight:
-            fitting = _PIECE_BYTES // self._record_bytes.get(place[0], _GUESSED_BYTES)
-            return min(_PIECE_RECORDS, fitting) if self._has_tables else _PIECE_RECORDS
+            return min(_PIECE_RECORDS, self._piece_bytes // self._record_bytes.get(place[0], _GUESSED_BYTES))
         # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
