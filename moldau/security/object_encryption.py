@@ -17,6 +17,8 @@ from contextlib import suppress
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from moldau.core.base.files import Buffer
+
 KEY_BYTES = 32
 NONCE_BYTES = 12
 
@@ -29,7 +31,7 @@ class ObjectCipher:
         nonce = os.urandom(NONCE_BYTES)
         return nonce + self._aes.encrypt(nonce, content, name.encode())
 
-    def decrypt(self, name: str, content: bytes) -> bytes:
+    def decrypt(self, name: str, content: Buffer) -> bytes:
         """Decrypt and authenticate an object. Raise ValueError if the key, the name or the content is wrong."""
         try:
             return self._aes.decrypt(content[:NONCE_BYTES], memoryview(content)[NONCE_BYTES:], name.encode())

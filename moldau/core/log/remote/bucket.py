@@ -22,7 +22,9 @@ from msgspec.structs import replace
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import do_nothing
+from moldau.core.base.files import Buffer
 from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
+from moldau.core.log.remote.download import checksum_of
 from moldau.core.log.remote.manifest import (
     ABANDONED,
     CLAIM,
@@ -250,6 +252,10 @@ class Bucket:
         self.store.put(f"{folder}/{name}", content)
 
     def get(self, folder: str, name: str, key: str, checksum: int | None) -> bytes:
+        """Download, decrypt and verify an object as `get_buffer` does, and return it as bytes."""
+        return bytes(self.get_buffer(folder, name, key, checksum))
+
+    def get_buffer(self, folder: str, name: str, key: str, checksum: int | None) -> Buffer:
         """Download, decrypt and verify an object. Raise DamagedObject if it is missing or damaged.
 
         Pass None as `checksum` if the object's format has its own checksum.
@@ -264,7 +270,7 @@ class Bucket:
             content = self._cipher(folder, key).decrypt(name, stored.content) if key else stored.content
         except ValueError:
             raise DamagedObject(f"the object {path} was changed, and cannot be decrypted") from None
-        if checksum is not None and crc32c(content) != checksum:
+        if checksum is not None and checksum_of(content) != checksum:
             raise DamagedObject(f"the object {path} does not match its checksum")
         return content
 

@@ -67,6 +67,10 @@ class DownloadCache(Generic[V]):
         self._entries: OrderedDict[Hashable, _Entry[V]] = OrderedDict()  # least recently used first
         self.bytes_used = 0
 
+    def __contains__(self, key: Hashable) -> bool:
+        """Return whether `key` has a value, a running download or a failure."""
+        return key in self._entries
+
     def get(self, key: Hashable, size: int, download: Download[V]) -> V:
         """Return the cached value of `key`, or start its download and raise NotCached.
 

@@ -214,7 +214,8 @@ class DownloadChunk(Job, frozen=True):
 
     def run(self, bucket: Bucket, files: Files) -> ChunkFile:
         """Download the chunk to its local file, and return its index entries."""
-        content = bucket.get(f"{self.path}/{self.segment.name}", self.chunk.name, self.segment.key, self.chunk.crc32c)
+        folder = f"{self.path}/{self.segment.name}"
+        content = bucket.get_buffer(folder, self.chunk.name, self.segment.key, self.chunk.crc32c)
         return download.store_chunk(files, content, self.target)
 
 

@@ -29,6 +29,7 @@ import msgspec
 from google_crc32c import value as crc32c
 
 from moldau.core.base.documents import load_struct
+from moldau.core.base.files import Buffer
 from moldau.core.log.file_names import LOG_SUFFIX, segment_file
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
 from moldau.core.log.remote.object_store import DamagedObject
@@ -253,7 +254,7 @@ def encode(content: Claim | Deletion | Manifest) -> bytes:
     return msgspec.json.encode(_Envelope(FORMAT, crc32c(text), msgspec.Raw(text))) + b"\n"
 
 
-def decode(data: bytes, kind: type[T], key: str) -> T:
+def decode(data: Buffer, kind: type[T], key: str) -> T:
     """Decode the result of `encode`. Raise DamagedObject if its format version or checksum is wrong."""
     envelope = decode_json(data, _Envelope, key)
     if envelope.format != FORMAT:
@@ -263,9 +264,9 @@ def decode(data: bytes, kind: type[T], key: str) -> T:
     return decode_json(bytes(envelope.content), kind, key)
 
 
-def decode_json(data: bytes, kind: type[T], key: str) -> T:
+def decode_json(data: Buffer, kind: type[T], key: str) -> T:
     """Decode JSON that has no embedded checksum, such as a segment's index. Raise DamagedObject if it is invalid."""
     try:
-        return load_struct(data, kind)
+        return load_struct(bytes(data), kind)
     except ValueError as error:
         raise DamagedObject(f"{key} cannot be read ({error}): restore an earlier version of it") from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.files import Buffer
 
 
 class RemoteError(MoldauError):
@@ -31,7 +32,7 @@ class Superseded(RemoteError):
 
 
 class StoredObject(NamedTuple):
-    content: bytes
+    content: Buffer
     version: str
 
 
@@ -65,7 +66,7 @@ class Cipher(Protocol):
 
     def encrypt(self, name: str, content: bytes) -> bytes: ...
 
-    def decrypt(self, name: str, content: bytes) -> bytes:
+    def decrypt(self, name: str, content: Buffer) -> bytes:
         """Decrypt the object `name`. Raise ValueError if it was changed or has another key or name."""
 
 

@@ -198,7 +198,7 @@ class RemoteLog:
             for offset in offsets:
                 if offset not in span and offset < self._log.start_offset:
                     place = self._place_of(offset)
-                    if not self._cache.chunks.prefetch(place.key, place.chunk.size, self._download(place)) or not left:
+                    if not self._prefetch_chunk(place) or not left:
                         return
                     span, left = range(place.chunk.base_offset, self._end_of(place)), left - 1
 
@@ -212,11 +212,33 @@ class RemoteLog:
         chunk.reads += 1
         if is_finished:
             cache.chunks.unprotect(place.key)
-        if is_finished or chunk.reads > 1:
+        if is_finished or chunk.reads == 2:
             with suppress(NotCached, KafkaError):  # ignore errors: the reader gets them when it reaches that chunk
                 for later in islice(self._places(self._end_of(place)), cache.read_ahead_chunks):
-                    if not cache.chunks.prefetch(later.key, later.chunk.size, self._download(later)):
-                        break
+                    if not self._prefetch_chunk(later):
+                        return
+            with suppress(KafkaError):
+                self._prefetch_indexes(place)
+
+    def _prefetch_indexes(self, place: _Place) -> None:
+        """Start downloading the indexes of the segments that the read-ahead from `place` will reach soon.
+
+        A chunk can be requested only after its segment's index has arrived, so indexes are requested twice as far
+        ahead. Raise KafkaError at a gap in the manifest, or if a download has failed.
+        """
+        index = place.index_of_segment
+        distance = len(index.chunks) - index.position_of(place.chunk.base_offset)  # in chunks
+        for segment in self._segments(place.segment.end_offset):
+            if distance > 2 * self._cache.read_ahead_chunks:
+                return
+            with suppress(NotCached):
+                self._cache.index(self.path, segment, self._notifier(segment))
+            distance += max(1, segment.size // index.chunks[0].size)  # an estimate, since the index may be missing
+
+    def _prefetch_chunk(self, place: _Place) -> bool:
+        """Start downloading a chunk unless the cache knows it. Return False if the cache has no room."""
+        chunks = self._cache.chunks
+        return place.key in chunks or chunks.prefetch(place.key, place.chunk.size, self._download(place))
 
     # -- by time
 

@@ -117,7 +117,7 @@ def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
         size=sum(chunk.size for chunk in chunks),
         max_timestamp=max(chunk.max_timestamp for chunk in chunks),
         uploaded_ms=NO_TIMESTAMP,
-        index_crc32c=crc32c(stored.content),
+        index_crc32c=crc32c(bytes(stored.content)),
     )
 
 

@@ -85,7 +85,7 @@ class BucketStore:
         self._has_confirmed_listing = False
 
     def get(self, key: str) -> StoredObject | None:
-        return self._read(key, lambda result: StoredObject(version=_etag(result), content=result.bytes().to_bytes()))
+        return self._read(key, lambda result: StoredObject(version=_etag(result), content=memoryview(result.bytes())))
 
     def put(self, key: str, content: bytes) -> None:
         """Upload an object, and verify it by checksum, by ETag, or else by reading it back."""
@@ -98,7 +98,7 @@ class BucketStore:
             if self._verifies_checksums is None and self._digest is not Digest.MD5:
                 self._test_checksums(key, content)
             stored = self.get(key)
-            if stored is None or stored.content != content:
+            if stored is None or bytes(stored.content) != content:
                 raise RemoteError(f"{self._url}/{key} differs from what was uploaded; check the store and any proxy")
 
     def _test_checksums(self, key: str, content: bytes) -> None:
