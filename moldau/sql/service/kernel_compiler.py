@@ -6,11 +6,10 @@ from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import BIGINT
 from moldau.streams.columnar import json_kernels, kernels
-from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.columnar.records import ValueSpans
 
 if __name__ == "__main__":
     leave_stopping_to_parent()
-    load_kernels("lz4_kernels")  # This module compiles its kernel when it is imported.
     # Numba compiles a kernel for the types of its arguments, so the arrays need no records.
     data, numbers, table = np.zeros(64, np.uint8), np.empty(0, np.int64), np.empty((0, 5), np.int64)
     kernels.read_records(data, table, table, table, numbers, numbers)

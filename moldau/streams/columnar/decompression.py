@@ -8,8 +8,8 @@ from __future__ import annotations
 import weakref
 from collections import deque
 from collections.abc import Sequence
-from types import ModuleType
 
+import cramjam
 import numpy as np
 import numpy.typing as npt
 
@@ -23,6 +23,8 @@ _LZ4 = by_name("lz4").number
 # which is skipped because the batch has its own.
 _LZ4_STARTS = {bytes.fromhex("04224d186040"): 0, bytes.fromhex("04224d187040"): 4}
 _FIRST_BLOCK = 7
+_BLOCK_BYTES = 1 << 16
+_STORED = 1 << 31  # This bit in a block's size field marks the block as uncompressed.
 _USUAL_RATIO = 3
 _REUSED_BYTES = range(1 << 20, 40 << 20)
 
@@ -31,13 +33,13 @@ _REUSED_BYTES = range(1 << 20, 40 << 20)
 _unused: deque[Octets] = deque(maxlen=1)
 
 
-def decompressed(batches: Sequence[RecordBatch], lz4_kernels: ModuleType) -> tuple[Octets, list[int]]:
+def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
     """Decompress batches into one buffer, and return it with each batch's end. Raise CorruptData on bad input."""
-    output = _Output(sum(batch.size * (_USUAL_RATIO if batch.codec else 1) for batch in batches) + lz4_kernels.ROOM)
+    output = _Output(sum(batch.size * (_USUAL_RATIO if batch.codec else 1) for batch in batches) + _BLOCK_BYTES)
     ends = []
     for batch in batches:
         packed = memoryview(batch.data())[HEADER_SIZE:]
-        if batch.codec != _LZ4 or not output.append_lz4(packed, lz4_kernels):
+        if batch.codec != _LZ4 or not output.append_lz4(packed):
             output.append(decompress(batch.codec, packed) if batch.codec else packed)
         ends.append(output.size)
     return output.finish(), ends
@@ -66,7 +68,7 @@ class _Output:
         self._array.data[self.size : self.size + len(data)] = data
         self.size += len(data)
 
-    def append_lz4(self, frame: memoryview, kernels: ModuleType) -> bool:
+    def append_lz4(self, frame: memoryview) -> bool:
         """Decompress an lz4 frame directly into the buffer, and return whether that worked.
 
         Nothing is appended if the frame is invalid or uses other options than Kafka's clients do.
@@ -74,13 +76,24 @@ class _Output:
         start, at = self.size, _FIRST_BLOCK
         if (checksum := _LZ4_STARTS.get(bytes(frame[: _FIRST_BLOCK - 1]))) is None:
             return False
-        source = np.frombuffer(frame.toreadonly(), np.uint8)  # Numba would compile again for a writable array.
-        while start <= self.size <= start + MAX_DECOMPRESSED - kernels.ROOM:
-            self._reserve(kernels.ROOM)
-            target = self._array[: start + MAX_DECOMPRESSED]
-            at, self.size = kernels.decompress_blocks(source, at, checksum, target, self.size)
-            if at == len(frame) and self.size >= 0:
+        while at + 4 <= len(frame) and self.size - start <= MAX_DECOMPRESSED - _BLOCK_BYTES:
+            size = int.from_bytes(frame[at : at + 4], "little")
+            begin, at = at + 4, at + 4 + size % _STORED
+            if not size and at == len(frame):
                 return True
+            if not size or at > len(frame):
+                break
+            block, at = frame[begin:at], at + checksum
+            if size >= _STORED:
+                self.append(block)
+                continue
+            self._reserve(_BLOCK_BYTES)
+            room = self._array.data[self.size : self.size + _BLOCK_BYTES]
+            try:
+                self.size += cramjam.lz4.decompress_block_into(block, room, _BLOCK_BYTES)
+            # Cramjam 2.9.0 raises TypeError, because it has no size argument.
+            except (cramjam.DecompressionError, TypeError):
+                break
         self.size = start
         return False
 

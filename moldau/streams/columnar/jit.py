@@ -117,18 +117,6 @@ def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _cou
     return (signature, generate) if source.layout == target.layout == "C" else None
 
 
-def _copy_block(_typing: Any, source: Any, _at: Any, target: Any, _to: Any) -> Any:
-    """Define the intrinsic that reads BLOCK bytes at `source[at]`, and then writes them at `target[to]`."""
-
-    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
-        destination = builder.bitcast(_address(context, builder, target, *arguments[2:]), _VECTOR.as_pointer())
-        builder.store(_block(context, builder, source, *arguments[:2]), destination, align=1)
-        return context.get_dummy_value()
-
-    signature = types.void(source, types.int64, target, types.int64)
-    return (signature, generate) if source.layout == target.layout == "C" else None
-
-
 def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
     """Define the intrinsic that prefetches a cache line. The position may be outside the array."""
 
@@ -172,7 +160,6 @@ word_at: Any = intrinsic(_word_at)
 special_bytes: Any = intrinsic(_special_bytes)
 different_bytes: Any = intrinsic(_different_bytes)
 copy_bytes: Any = intrinsic(_copy_bytes)
-copy_block: Any = intrinsic(_copy_block)
 prefetch: Any = intrinsic(_prefetch)
 rarely: Any = intrinsic(_rarely)
 stack_numbers: Any = intrinsic(_stack_numbers)

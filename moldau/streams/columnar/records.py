@@ -252,9 +252,7 @@ def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
 
 def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
     """Decode fetched batches into columns with the Numba kernels, skipping records before the fetch position."""
-    lz4_kernels = load_kernels("lz4_kernels")
-    assert lz4_kernels is not None
-    data, ends = decompressed(part.batches, lz4_kernels)
+    data, ends = decompressed(part.batches)
     batches = np.empty((len(ends), 5), np.int64)
     for at, (batch, begin, end) in enumerate(zip(part.batches, [0, *ends], ends, strict=False)):
         if not 0 <= batch.count <= end - begin:
