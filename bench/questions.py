@@ -54,6 +54,7 @@ QUESTIONS = (
     Question("Copying captured changes, per core", "connect-changes", "rate per CPU second", 3.0),
     Question("A program's run for one record", "streams-start", "Python|SQL", 3.0),
     Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
+    Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
     Question("Input to committed count, p99", "streams-latency", "p99", 1.0),
     Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
