@@ -344,7 +344,8 @@ class DirectoryConfig:
         at_least=1,
         doc="With sync method auto, up to this many changed files and directories are also synced one by one, as long "
         "as most syncs cover a single file. A rare syncfs can take long, because other data has piled up by then. "
-        "Use 1 if each sync is slow and nothing else writes to the file system.",
+        "Above 1, the metadata log is not counted. Use 1 if each sync is slow and nothing else writes to the file "
+        "system.",
     )
     reserve_bytes: int = option(
         "moldau.log.reserve.bytes",

@@ -209,8 +209,8 @@ class LogWriter:
             if size == 0 and not log.file_pending:
                 continue
             exposed += size
-            room -= size
-            if room >= 0 and not log.creates_file:
+            if size <= room and not log.creates_file:
+                room -= size
                 if self._write_inline(log, size):
                     written_logs.append(log)
             else:

@@ -289,6 +289,8 @@ class SyncRounds:
         self._done_ms = self._clock.monotonic_ms()
         if self._linger_bytes == 0:
             self.start()  # start now, so that the next sync runs while the responses are sent
+        if len(moved) > 1:  # respond to producers first, because applying new metadata can take milliseconds
+            moved.sort(key=lambda log: log.topic == METADATA_TOPIC)
         for log in moved:
             if log.listener is not None:
                 log.listener.on_synced()

@@ -34,7 +34,9 @@ class SyncfsAvoidance:
         the result is False, so that a steady load on many files keeps using syncfs. A sync of the metadata log
         (`has_metadata`) is free, so that administrative requests do not change how records are synced.
         """
-        extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)
+        if has_metadata and self._syncs_max > 1:  # a limit of 1 turns separate syncs off
+            syncs -= 1
+        extra = max(0, min(syncs, self._syncs_max) - 1)
         credit = self._credit + 1 - extra * ROUNDS_PER_EXTRA_SYNC
         self._credit = max(-REMEMBERED_ROUNDS, min(credit, REMEMBERED_ROUNDS))
         return credit >= 0 and syncs <= self._syncs_max

@@ -37,6 +37,19 @@ def test_appends_of_one_turn_share_a_write_per_partition() -> None:
     assert rig.directory.writer.uncheckpointed.written == 15 * len(make_batch([b"v"]))
 
 
+def test_a_small_write_does_not_follow_a_large_one_to_the_thread() -> None:
+    rig = LogRig(DirectoryConfig(inline_write_bytes=1000))
+    logs = [rig.log("orders", index, LAZY) for index in range(3)]
+    for log in logs:
+        append(log, [b"makes the file"])
+    rig.settle()
+    rig.eager = False
+    for log, size in zip(logs, (2000, 600, 600), strict=True):
+        big(log, size)
+    rig.turn()
+    assert [log.written_offset for log in logs] == [1, 2, 1]
+
+
 def test_records_that_come_at_once_are_written_at_once() -> None:
     rig = LogRig()
     log, other = rig.log("orders", 0, LAZY), rig.log("orders", 1, LAZY)

@@ -6,6 +6,7 @@ import errno
 import logging
 from collections.abc import Callable
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -136,6 +137,21 @@ def test_an_occasional_round_of_a_few_files_is_durable_without_syncfs() -> None:
 def test_metadata_changes_do_not_make_a_producer_wait_for_syncfs() -> None:
     rig, logs = after_single_file_rounds()
     assert not any(uses_syncfs(rig, [logs[0], rig.log(METADATA_TOPIC)]) for _ in range(50))
+
+
+@pytest.mark.parametrize(("limit", "files", "expected"), [(2, 2, False), (2, 3, True), (1, 1, True)])
+def test_the_metadata_log_does_not_count_as_an_occasional_file(limit: int, files: int, expected: bool) -> None:
+    rig, logs = after_single_file_rounds(DirectoryConfig(sync_occasional_files_max=limit))
+    assert uses_syncfs(rig, [*logs[:files], rig.log(METADATA_TOPIC)]) == expected
+
+
+def test_producers_hear_of_a_sync_before_new_metadata_is_applied() -> None:
+    rig, listeners = LogRig(), mock.Mock()
+    metadata, orders = rig.log(METADATA_TOPIC), rig.log("orders")
+    metadata.listen(listeners.metadata)
+    orders.listen(listeners.orders)
+    uses_syncfs(rig, [metadata, orders])
+    assert listeners.mock_calls[-2:] == [mock.call.orders.on_synced(), mock.call.metadata.on_synced()]
 
 
 def test_a_steady_load_on_several_files_returns_to_syncfs() -> None:
