@@ -247,6 +247,11 @@ class ClientSession(asyncio.BufferedProtocol):
         self.last_active_ms = connections.now_ms
         frame_max = connections.pool.frame_max
         account = self._ctx.account
+        if account is not None and account.pacer is not None and account.pacer.is_pausing:
+            self._mutes += 1
+            self._postpone(view[:end])
+            account.pacer.enqueue(connections.services.loop, self._unmute)
+            return
         left = TURN_MAX if account is None or account.request_time.limit is None else account.turn_max()
         while end - at >= SIZE_BYTES:
             (size,) = _unpack_size(view, at)
@@ -314,7 +319,7 @@ class ClientSession(asyncio.BufferedProtocol):
         key, version, correlation = _unpack_head(view, start)
         endpoint = self._table.ready.get(key << 16 | version)
         if endpoint is None:
-            endpoint = self._table.resolve(key, version)
+            endpoint = self._resolve(key, version)
             if endpoint is None:
                 self._reject_version(key, version, correlation, (view, start, end))
                 return
@@ -387,6 +392,14 @@ class ClientSession(asyncio.BufferedProtocol):
             account.request_time.used += spent_ns * account.weight
             if account.pacer is not None:
                 self._mute(account.pacer.charge(spent_ns))
+
+    def _resolve(self, key: int, version: int) -> ApiEndpoint | None:
+        """Find an endpoint at its first use. Building it can take milliseconds, so a tenant pauses afterwards."""
+        began_ns, account = perf_counter_ns(), self._ctx.account
+        endpoint = self._table.resolve(key, version)
+        if account is not None and account.pacer is not None:
+            account.pacer.charge(perf_counter_ns() - began_ns)
+        return endpoint
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
         """Return a response with only an error. If the API has no top-level error code, close the connection."""

@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
+from unittest import mock
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -26,6 +27,7 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequ
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server.network.sasl_session import SaslSession
 from moldau.core.server.tenant_limits.exchange import USAGE_RESOURCE
+from moldau.core.server.tenant_limits.pacer import BurstPacer
 from moldau.security.acl_text import parse
 from tests.support.security.sasl_logins import SHA256, new_token
 from tests.support.tenants import Site, tenant_broker
@@ -237,6 +239,28 @@ def test_request_time_is_throttled(new_team: NewTeam) -> None:
             break
     assert team.usage("throttle.ms.max.request.percentage") > 0
     assert team.usage("request.time.ms") >= 10
+
+
+def test_requests_that_arrive_during_a_pause_wait_for_their_turn(new_team: NewTeam) -> None:
+    team = new_team(max_request_percentage=50)
+    wire = team.wire()
+    topic = new_topic(wire)
+    always_pausing = property(lambda pacer: not pacer._is_resuming)
+    with (
+        mock.patch.object(BurstPacer, "is_pausing", always_pausing),
+        mock.patch.object(BurstPacer, "enqueue", autospec=True, side_effect=BurstPacer.enqueue) as enqueue,
+    ):
+        for offset, size in enumerate((10, 600_000, 10)):
+            response = wire.call(produce_request(topic, batches.build([bytes(size)])), ProduceResponse, 9)
+            assert response.responses[0].partition_responses[0].base_offset == offset
+    assert enqueue.call_count >= 3
+
+
+def test_the_first_use_of_an_api_is_charged_in_addition(new_team: NewTeam) -> None:
+    wire = new_team(max_request_percentage=50).wire()
+    with mock.patch.object(BurstPacer, "charge", return_value=0) as charge:
+        wire.call(DescribeConfigsRequest([]), DescribeConfigsResponse, 4)
+        wait_until(lambda: sum(call.args[0] > 0 for call in charge.call_args_list) == 2)
 
 
 def test_connections_are_limited_at_login(new_team: NewTeam) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import heapq
+from functools import partial
+from typing import Any
 
 import pytest
 
@@ -13,6 +15,7 @@ from moldau.core.server.tenant_limits.mutations import TenantMutationQuota
 from moldau.core.server.tenant_limits.pacer import NS_PER_MS, PAUSE_MAX_MS, BurstPacer
 from moldau.security.tenants.tenant import Tenant, TenantLimits
 from tests.support.manual_clock import ManualClock
+from tests.support.virtual_cluster.timeline import Timeline, VirtualClock, VirtualLoop
 
 
 def account_with(limit: int | None, burst: int = 25) -> TenantAccount:
@@ -34,6 +37,41 @@ def test_busy_connections_share_a_pace_above_the_limit(connections: int, limit: 
         heapq.heappush(resumes, (clock.monotonic_ms() + pacer.charge(NS_PER_MS), connection))
     assert 1000 / (clock.monotonic_ms() - began_ms) == pytest.approx(share, rel=0.05)
     assert min(served) > max(served) / 2
+
+
+def paced_loop() -> tuple[Timeline, Any, BurstPacer]:
+    timeline = Timeline()
+    clock = VirtualClock(timeline, 1, 0)
+    return timeline, VirtualLoop(timeline, clock), BurstPacer(clock, 10, 25)
+
+
+@pytest.mark.parametrize(("cost_ns", "gap_ms"), [(0, 0), (NS_PER_MS * 3 // 4, 3)])
+def test_queued_connections_resume_in_order_at_the_pace(cost_ns: int, gap_ms: int) -> None:
+    timeline, loop, pacer = paced_loop()
+    resumed: dict[int, float] = {}
+
+    def resume(connection: int) -> None:
+        resumed[connection] = timeline.now_ms
+        loop.call_soon(pacer.charge, cost_ns)  # its request is read in the next iteration
+
+    for connection in range(200):
+        pacer.enqueue(loop, partial(resume, connection))
+    timeline.run(1000)
+    assert list(resumed) == list(range(200))
+    assert list(resumed.values()) == pytest.approx([gap_ms * connection for connection in resumed], abs=4)
+
+
+def test_charges_from_outside_the_queue_cannot_stop_it() -> None:
+    timeline, loop, pacer = paced_loop()
+    for at_ms in range(0, 1000, 10):
+        timeline.after(at_ms, pacer.charge, 1000 * NS_PER_MS)
+    timeline.run(0)
+    must_wait: list[bool] = []
+    for _ in range(3):
+        pacer.enqueue(loop, lambda: must_wait.append(pacer.is_pausing))
+    timeline.run(3 * PAUSE_MAX_MS + 1)
+    assert must_wait == [False] * 3
+    assert pacer.is_pausing
 
 
 def test_light_use_never_pauses_and_saves_nothing_up() -> None:
