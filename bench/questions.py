@@ -44,7 +44,7 @@ QUESTIONS = (
     Question("Work queue", "share-500-page-cache", "rate", 1.5),
     Question("Pause when a leader is killed", "leader-killed-nodes-3", "acknowledgements", limit=1.0),
     Question("A tenant's Fetch", "tenant-fetch", "rate", 0.9),
-    Question("A tenant's p99 while another floods", "tenant-flood", "floods", limit=10.0),
+    Question("A tenant's p99 while another floods", "tenant-flood", "over its quiet p99", limit=5.0),
     Question("Cold read of a tiered topic", "tiered-read-0-ms", "rate", 0.7),
     Question("Produce p99 during uploads", "tiered-produce-page-cache", "over that without tiering", limit=1.5),
     Question("Mirroring", "mirror", ": rate, (uncompressed|lz4)", 3.0),

@@ -16,7 +16,6 @@ import itertools
 import multiprocessing
 import socket
 import struct
-import sys
 import tempfile
 import threading
 import time
@@ -41,7 +40,6 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce_request
 
-FLOODED_P99_MAX_MS = 10.0
 INTERVAL_S = 0.01  # longer than a sync, or the quiet tenant would queue behind itself
 WARM_UP_S = 2.0
 MODES = ("page-cache", "synced")
@@ -66,6 +64,10 @@ class FloodResult(NamedTuple):
     flooded_max_ms: float
     broker_cores: float
     usage: Mapping[str, str]
+
+    @property
+    def ratio(self) -> float:
+        return self.flooded_p99_ms / self.quiet_p99_ms
 
 
 # -- the flood
@@ -178,16 +180,16 @@ def _flooding(site: Site) -> Iterator[None]:
 def latencies_ms(wire: Wire, topic: Topic, seconds: float) -> list[float]:
     """Sorted."""
     request = produce_request(topic, batches.build([bytes(100)]))
-    began, found = time.perf_counter(), []
+    began, latencies = time.perf_counter(), []
     for number in range(int(seconds / INTERVAL_S)):
         due = began + number * INTERVAL_S
         time.sleep(max(0.0, due - time.perf_counter()))
         if wire.call(request, ProduceResponse, 9).responses[0].partition_responses[0].error_code:
             raise RuntimeError("the quiet tenant's record was rejected")
-        found.append((time.perf_counter() - due) * 1000)
+        latencies.append((time.perf_counter() - due) * 1000)
         if time.perf_counter() > began + seconds + 1:
             break  # it has fallen far behind
-    return sorted(found)
+    return sorted(latencies)
 
 
 def p99(latencies: list[float]) -> float:
@@ -232,6 +234,7 @@ class TenantFlood:
         self.figures = (
             Figure("a tenant's produce p99, quiet", "ms", self.mode),
             Figure("a tenant's produce p99 while another floods", "ms", self.mode),
+            Figure("a tenant's produce p99 while another floods, over its quiet p99", "times", self.mode),
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
@@ -241,27 +244,24 @@ class TenantFlood:
         if side.name != "moldau":
             return Measured({}, Usage())
         seconds = 5 * scale.seconds
-        found = measure(self.mode, seconds)
-        values = found.quiet_p99_ms, found.flooded_p99_ms
-        return Measured(dict(zip(self.figures, values, strict=True)), Usage(seconds, found.broker_cores * seconds))
+        result = measure(self.mode, seconds)
+        values = result.quiet_p99_ms, result.flooded_p99_ms, result.ratio
+        return Measured(dict(zip(self.figures, values, strict=True)), Usage(seconds, result.broker_cores * seconds))
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.tenant_flood", description=__doc__)
     parser.add_argument("--seconds", type=float, default=20.0, help="of flood in each mode")
     parser.add_argument("--mode", choices=MODES, action="append")
     arguments = parser.parse_args()
-    met = True
     for mode in arguments.mode or MODES:
-        found = measure(mode, arguments.seconds)
+        result = measure(mode, arguments.seconds)
         print(
-            f"{mode}: p99 {found.quiet_p99_ms:.1f} ms quiet, {found.flooded_p99_ms:.1f} ms flooded (at most "
-            f"{FLOODED_P99_MAX_MS:g}), slowest {found.flooded_max_ms:.0f} ms, broker at {found.broker_cores:.2f} cores"
+            f"{mode}: p99 {result.quiet_p99_ms:.1f} ms quiet, {result.flooded_p99_ms:.1f} ms flooded "
+            f"({result.ratio:.1f}x), slowest {result.flooded_max_ms:.0f} ms, broker at {result.broker_cores:.2f} cores"
         )
-        print("  the flood: " + ", ".join(f"{key}={value}" for key, value in found.usage.items()))
-        met &= found.flooded_p99_ms <= FLOODED_P99_MAX_MS
-    return 0 if met else 1
+        print("  the flood: " + ", ".join(f"{key}={value}" for key, value in result.usage.items()))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
