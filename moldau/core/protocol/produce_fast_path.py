@@ -109,9 +109,13 @@ def _response_writer(version: int, fields: str) -> tuple[Callable[..., bytes], i
     return layout.pack, layout.size, tail
 
 
-@cache
 def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
-    """Build a Produce decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
+    """Return a Produce decoder that gives a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
+    return _build_decoder(version)
+
+
+@cache
+def _build_decoder(version: int) -> Decoder:
     generic: Decoder = codec.decoder(ProduceRequest, version)
     by_id, flexible, null = version >= IDS_SINCE, version >= FLEXIBLE_SINCE, _null_string(version)
     # One layout per length of the topic's name or id. The key is the byte just before that name or id.

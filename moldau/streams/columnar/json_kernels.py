@@ -388,7 +388,7 @@ def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, pattern
 
 
 @scanner
-def _plain_value(data: Any, begin: int, kind: int, column: int, record: Any, cells: Any, ahead: int) -> Any:
+def _plain_value(data: Any, begin: int, kind: Any, column: int, record: Any, cells: Any, ahead: Any) -> Any:
     """Read a small non-negative integer or a plain ASCII string. Return the next position, or -1 for other values.
 
     `cells` has the three output arrays of `project`. Nothing is stored if `column` is negative. Data is prefetched
@@ -435,7 +435,7 @@ def _plain_value(data: Any, begin: int, kind: int, column: int, record: Any, cel
 
 @scanner
 def _repeated_members(
-    data: Any, at: int, layout: Any, entry: int, known: int, seen: int, record: Any, cells: Any
+    data: Any, at: int, layout: Any, entry: Any, known: Any, seen: Any, record: Any, cells: Any
 ) -> Any:
     """Read consecutive members of a JSON object on the fast path. Stop when a member needs the general parser.
 
@@ -459,7 +459,7 @@ def _repeated_members(
 
 @scanner
 def _member_of_group(
-    data: Any, first: int, layout: Any, entry: int, kind: int, positions: Any, cells: Any, ahead: int
+    data: Any, first: int, layout: Any, entry: Any, kind: Any, positions: Any, cells: Any, ahead: Any
 ) -> int:
     """Read the member of one layout entry in `_GROUP` objects, from the index `first` on, and advance `positions`.
 
@@ -478,7 +478,7 @@ def _member_of_group(
 
 
 @scanner
-def _leading_members(data: Any, first: int, layout: Any, stop: int, positions: Any, cells: Any) -> Any:
+def _leading_members(data: Any, first: int, layout: Any, stop: Any, positions: Any, cells: Any) -> Any:
     """Read the members before the layout entry `stop` in a group of objects, with `_member_of_group`.
 
     The CPU can overlap the steps of different objects, whereas within an object each step waits for the previous one.
