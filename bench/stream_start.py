@@ -9,6 +9,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
@@ -46,11 +47,17 @@ class StreamStart:
         for language in LIBRARIES
     )
 
+    def __init__(self) -> None:
+        self._stack = ExitStack()
+
+    def close(self) -> None:
+        self._stack.close()
+
     def warm_up(self, side: Side, scale: Scale) -> None:
         side.broker.directory.mkdir(parents=True, exist_ok=True)
         if side.name == "moldau":
             side.broker.configs |= DEVELOPMENT
-            side.broker.start()
+            self._stack.enter_context(side.broker)
             side.make_topic("views", 1, "synced")
             producer = Producer({"bootstrap.servers": side.broker.bootstrap})
             producer.produce("views", b'{"page": "docs"}')
