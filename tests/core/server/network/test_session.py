@@ -337,7 +337,7 @@ def test_a_bug_in_the_codec_of_a_waiting_answer_does_not_stop_the_log(held: Sess
     topic = new_topic(other, 2)
     broken(0, 8, "encode", failing(RuntimeError("bug")))
     held.files.hold()
-    wire.send(produce_request(topic, BATCH), 8)
+    wire.send(produce_request(topic, batches.build([bytes(20_000)])), 8)  # too large for the fast path's own codec
     asked = other.send(produce_request(topic, BATCH), 9)
     held.broker.turns()
     held.files.release()
