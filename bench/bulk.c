@@ -206,7 +206,7 @@ static int consume_all(int argc, char **argv, size_t records, int partitions) {
     size_t got = 0, bytes = 0;
     uint64_t first_ns = 0, give_up = now_ns() + 60000000000u;
     while (got < records && now_ns() < give_up) {
-        ssize_t n = consume_batch_queue(queue, 100, messages, BATCH);
+        ssize_t n = consume_batch_queue(queue, 100, messages, records - got < BATCH ? records - got : BATCH);
         if (n > 0 && !first_ns) first_ns = now_ns();
         for (ssize_t i = 0; i < n; i++) {
             if (messages[i]->err) failed++;
