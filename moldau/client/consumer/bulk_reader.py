@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from selectors import EVENT_READ, DefaultSelector
@@ -156,6 +157,7 @@ class BulkReader:
         # Stop prefetching at these offsets. An unneeded fetch would stay in flight, and prevent the reuse of its
         # connection.
         self.prefetch_ends: Mapping[PartitionKey, int] = {}
+        self.limits: Mapping[PartitionKey, int] = {}  # read these partitions only up to these earlier end offsets
         # If true, `read` raises KafkaError after a topic was restored from a backup, or after a mirrored topic was made
         # writable (promoted).
         self.stops_at_new_history = False
@@ -167,7 +169,7 @@ class BulkReader:
         # Tells callers when each partition was known to be fully read. The value is the send time of the latest fetch.
         # A partition has an entry only if that fetch found no records at the high watermark.
         self.empty_at_ms: dict[PartitionKey, int] = {}
-        # Holds each partition's latest high watermark, with the send time of the fetch that returned it.
+        # Holds each partition's latest high watermark within its limit, with the send time of the fetch that got it.
         self.timed_ends: dict[PartitionKey, tuple[int, int]] = {}
 
     def __enter__(self) -> BulkReader:
@@ -220,7 +222,11 @@ class BulkReader:
 
     def drained(self) -> set[PartitionKey]:
         """Return the partitions that were read to the end, according to their last responses."""
-        return {key for key, end in self._ends.items() if self._positions[key] >= end}
+        return {key for key, end in self._ends.items() if self._positions[key] >= end} | self.at_limit()
+
+    def at_limit(self) -> set[PartitionKey]:
+        """Return the partitions that were read up to their `limits` and have later records. Fetches omit them."""
+        return {key for key, at in self.limits.items() if self._ends.get(key, 0) > at and self._positions[key] >= at}
 
     def partitions(self, topic: str) -> int:
         """Refresh the metadata and return a topic's partition count.
@@ -362,7 +368,8 @@ class BulkReader:
         if self._stale:
             self._refresh_leaders()
         wanted: dict[Address, list[tuple[PartitionKey, PartitionLeader]]] = {}
-        for key in self._positions:
+        finished = self.at_limit()
+        for key in (key for key in self._positions if key not in finished):
             leader = self._leaders.of(key)
             if leader is None:
                 self._retry_later()
@@ -479,7 +486,9 @@ class BulkReader:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
         raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
-        self.timed_ends[key] = data.high_watermark, flight.sent_ms
+        limit = self.limits.get(key, sys.maxsize)
+        if data.high_watermark <= limit:
+            self.timed_ends[key] = data.high_watermark, flight.sent_ms
         if not data.records and position >= data.high_watermark:
             self.empty_at_ms[key] = flight.sent_ms
         else:
@@ -487,15 +496,17 @@ class BulkReader:
         if not data.records:
             return None
         batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
-        if not batches:
+        if not batches or position >= limit:
             return None
         # Move the partition to the end of the next request. A broker fills a response in request order, so a partition
         # that always has more data would starve the others.
         del self._positions[key]
-        self._positions[key] = next_position = batches[-1].next_offset
+        self._positions[key] = next_position = min(batches[-1].next_offset, limit)
+        while batches and batches[-1].base_offset >= limit:
+            batches.pop()
         committed = list(committed_batches(batches, data.aborted_transactions or []))
         gap = _first_gap(position, batches) if self.finds_gaps else None
-        return FetchedPartition(*key, position, next_position, committed, end, batches, gap)
+        return FetchedPartition(*key, position, next_position, committed, min(end, limit), batches, gap)
 
 
 def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:

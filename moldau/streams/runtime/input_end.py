@@ -1,8 +1,9 @@
-"""Asks the cluster whether a run with `--once` has any records left to wait for."""
+"""Asks the cluster where the input of a run with `--once` ends, and whether it has any records left to wait for."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import time
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property
 
@@ -26,6 +27,35 @@ class InputEnd:
         self.partitions = {(topic, at) for topic in engine.plan.inputs for at in range(engine.partitions[topic])}
         self._awaited: dict[Partition, int] = {}  # the end offsets that other instances must reach
         self._awaited_ms = -1  # the time of the commit after which they were looked up
+        self._external = set(engine.plan.inputs).difference(engine.plan.internal_topics)
+        self._reads_own_output = not self._external.isdisjoint(engine.plan.written_topics)
+        self._rebalances = 0
+        self._first_ends: dict[Partition, int] = {}  # the inputs' high watermarks after the last rebalance
+        self._limits: dict[Partition, int] = {}
+        self.limits_ms = 0  # when the limits were looked up
+
+    def limits(self, own: set[Partition], written: Iterable[str]) -> Mapping[Partition, int]:
+        """Return the offsets at which to stop reading the inputs, given this process's partitions and written topics.
+
+        There are no limits if other processes share the work, or if the program writes to an input. Newer records could
+        then still arrive, and would be joined with tables that are no longer read.
+        """
+        if own != self.partitions or self._reads_own_output or not self._external.isdisjoint(written):
+            return {}
+        if self._rebalances != self._engine.clock.rebalances:  # another instance may have read further
+            self._rebalances, self._first_ends, self._limits = self._engine.clock.rebalances, {}, {}
+        if not self._limits:
+            inputs = {place for place in own if place[0] in self._external}
+            tables = inputs & {table for place in own for table in self._engine.join_tables.awaited(*place)}
+            with suppress(KafkaError, Unreachable), BulkReader(self._connection) as reader:
+                self._first_ends = self._first_ends or reader.offsets(inputs, LATEST, with_open=True)
+                self.limits_ms = time.time_ns() // 1_000_000
+                stable = reader.offsets(inputs, LATEST, refresh=False)
+                # Wait for the transactions that were open at first, because their commit markers may be on their way.
+                if all(stable[place] >= end for place, end in self._first_ends.items()):
+                    # Tables are looked up last, so that they have every row that was written before a stream's record.
+                    self._limits = stable | reader.offsets(tables, LATEST, refresh=False)
+        return self._limits
 
     def is_reached(self, positions: Mapping[Partition, int]) -> bool:
         """Return whether each of these partitions ends at the given offset.

@@ -129,6 +129,7 @@ class WorkerSession:
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
         self._barrier: TableBarrier
+        self._input_end: InputEnd
         self._global_tables: GlobalTableReader
         # The engine is not ready for these partitions yet. Each maps to the offset at which reading will resume.
         self._waiting: dict[Partition, int] = {}
@@ -175,7 +176,7 @@ class WorkerSession:
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
-        end = InputEnd(self._worker.connection, engine)
+        self._input_end = InputEnd(self._worker.connection, engine)
         clean = False
         try:
             self.writer.open(known_topic=next(iter(engine.plan.inputs), ""))
@@ -204,7 +205,7 @@ class WorkerSession:
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
                     self.activity = WorkerActivity(busy_s, due, len(self.group.open))
-                    if self._ends_itself and not is_busy and self._has_finished(end, began_s - busy_s):
+                    if self._ends_itself and not is_busy and self._has_finished(began_s - busy_s):
                         warn_of_held_windows(self._engine)
                         self._worker.stopping.request()
             if self.group.owns_partitions:
@@ -218,20 +219,22 @@ class WorkerSession:
         has_unfed = self._waiting or self._parts or self._barrier.positions or self._reader.drained() < self.group.open
         return not (has_unfed or self._engine.has_more_work)
 
-    def _has_finished(self, end: InputEnd, idle_s: float) -> bool:
+    def _has_finished(self, idle_s: float) -> bool:
         """Return whether a run with `once` may end. Call this after a commit that had nothing to do.
 
         A process that has all partitions ends as soon as it has reached their ends. But offsets do not always show
         whether more work will come. Other instances, open transactions and timed early results can all add work. In
         those cases, the process ends only after it has been idle for a while.
         """
+        end = self._input_end
         if idle_s > ONCE_IDLE_S:
             if not end.have_others_caught_up(self.group.open, self._committed_ms):
                 return False
             # The other instances may have sent results back since the last fetch.
             return end.is_reached({place: self._processed[place] for place in self._engine.repartition_partitions()})
-        has_all = self.group.open == end.partitions and self._has_fetched_since_commit(self.group.open)
-        return has_all and not self._has_early_results and end.is_reached(self._processed)
+        reading = {place: self._processed[place] for place in self.group.open - self._reader.at_limit()}
+        has_all = self.group.open == end.partitions and self._has_fetched_since_commit(reading)
+        return has_all and not self._has_early_results and end.is_reached(reading)
 
     def _next_commit_s(self, began_s: float) -> float:
         """Return the monotonic time of the next commit, given the time at which the last commit began."""
@@ -267,6 +270,8 @@ class WorkerSession:
         if not self.group.open or not self.group.owns_partitions:
             time.sleep(_READ_S if self.group.owns_partitions else _JOIN_POLL_S)
             return
+        if self._ends_itself:
+            self._reader.limits = self._input_end.limits(self.group.open, self.written)
         ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
         if ready:
             self._reader.seek(ready)
@@ -390,7 +395,10 @@ class WorkerSession:
         unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
         reached = {**self._reader.positions, **unfed}
         self._engine.reached(reached)
-        for place, read_ms in self._read_times.advance(reached, self._reader.timed_ends):
+        ends = dict(self._reader.timed_ends)
+        for place, limit in self._reader.limits.items():  # now() must not pass the records that are left unread
+            ends[place] = limit, max(self._input_end.limits_ms, ends.get(place, (0, 0))[1])
+        for place, read_ms in self._read_times.advance(reached, ends):
             self._engine.read_until(place, read_ms)
         for place in self.group.open & self._reader.drained() - unfed.keys():
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))

@@ -106,6 +106,7 @@ class TableBarrier:
             self._retry_s = time.monotonic() + _RETRY_S
             return
         self._retry_s = 0.0
+        offsets = {table: min(end, self._reader.limits.get(table, end)) for table, end in offsets.items()}
         for _, ends in unknown:
             ends.offsets = offsets
 

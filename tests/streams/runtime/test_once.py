@@ -160,6 +160,65 @@ def test_the_end_includes_open_transactions_and_the_work_of_other_instances(tmp_
         assert not end.have_others_caught_up(own, committed_ms=2)
 
 
+@pytest.mark.slow
+def test_it_leaves_later_records_of_a_stream_and_its_table_for_the_next_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = App("test")
+    app.stream("views").join(app.table("pages"), on="page", name="known").to("joined")
+    read, pages = BulkReader.read, list[str]()
+
+    def produce() -> None:
+        pages.append(page := f"page-{len(pages)}")
+        for topic in "pages", "views":
+            producer.produce(topic, f'{{"page": "{page}"}}', page)
+            assert producer.flush(30) == 0
+
+    def live(reader: BulkReader, timeout_s: float) -> list[FetchedPartition]:
+        if ("views", 0) in reader.positions:
+            assert len(pages) < 500, "the run does not end"
+            produce()
+        return read(reader, timeout_s)
+
+    monkeypatch.setattr(BulkReader, "read", live)
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        for topic in "pages", "views", "joined":
+            make_topic(connection.bootstrap, topic, 1)
+        producer = Producer({"bootstrap.servers": connection.bootstrap})
+        produce()
+        joined = 0
+        for _ in range(2):
+            available = len(pages)
+            worker = StreamWorker(app.plan(), connection, ShutdownFlag(), once=True)
+            worker.run()
+            assert worker.session is not None
+            joined += worker.session.written["joined"]
+            assert available <= joined == worker.session.committed["views", 0] < len(pages)
+
+
+@pytest.mark.slow
+def test_limits_need_all_partitions_and_finished_transactions_and_last_until_a_rebalance(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("words", value=str).to("copies")
+    engine = StreamEngine(app.plan(), {"words": 2}, print)
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topic(connection.bootstrap, "words", 2)
+        end = InputEnd(connection, engine)
+        assert end.limits({("words", 0)}, []) == end.limits(end.partitions, ["words"]) == {}
+        assert end.limits(end.partitions, ["copies"]) == {("words", 0): 0, ("words", 1): 0}
+        producer = connection.producer({"transactional.id": "open"})
+        producer.list_topics("words", 30)
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce("words", "word", partition=0)
+        assert producer.flush(30) == 0
+        assert end.limits(end.partitions, []) == {("words", 0): 0, ("words", 1): 0}
+        engine.clock.rebalances += 1
+        assert end.limits(end.partitions, []) == {}
+
+
 _WITH_OPEN_FILE = """
 import sys
 from moldau.streams import App

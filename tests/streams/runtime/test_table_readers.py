@@ -71,11 +71,11 @@ def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
 
 
 def test_the_held_records_of_a_lost_partition_never_pass(monkeypatch):
-    monkeypatch.setattr(table_readers, "BulkReader", Mock())
+    monkeypatch.setattr(table_readers, "BulkReader", lambda _: Mock(offsets=Mock(return_value={("users", 0): 1})))
     tables = Mock()
     tables.awaited.return_value = [("users", 0)]
     tables.have_rows.return_value = False
-    barrier = table_readers.TableBarrier(Mock(), Mock(join_tables=tables), Mock(positions={}))
+    barrier = table_readers.TableBarrier(Mock(), Mock(join_tables=tables), Mock(positions={}, limits={}))
     lost, kept = (FetchedPartition("views", partition, 5, 7, [], 7) for partition in range(2))
     assert barrier.passed([lost, kept]) == []
     barrier.forget([("views", 0)])
