@@ -18,6 +18,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server.network import session as module
 from tests.support.brokers.session_server import STALL_MS, SessionServer, answers, api_versions
 from tests.support.log.log_batches import make_batch
+from tests.support.wire import batches
 from tests.support.wire.connection import frame
 from tests.support.wire.simple_requests import Topic, fetch_one, fetch_request, new_topic, produce, produce_request
 
