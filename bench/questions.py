@@ -36,7 +36,6 @@ QUESTIONS = (
     Question("Single records, 10 connections", "small-10-page-cache", "rate", 1.5, in_readme=True),
     Question("Single records, 100 connections", "small-100-page-cache", "rate", 1.5),
     Question("Single records in aiokafka's format", "small-100-page-cache-v7", "rate", 1.5),
-    Question("The same with Produce version 7", "small-100-page-cache-v7", "rate", 1.5),
     Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
     Question("Bulk produce, CPU per GB", "bulk-produce-1024-page-cache", "CPU per GB", 0.6),
     Question("Bulk produce over TLS, CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),
