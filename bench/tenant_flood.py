@@ -196,8 +196,13 @@ def p99(latencies: list[float]) -> float:
     return latencies[len(latencies) * 99 // 100]
 
 
+def quiet_p99(wire: Wire, topic: Topic, seconds: float) -> float:
+    """Return the lowest p99 of three equal periods. A stall of the machine would otherwise flatter the ratios to it."""
+    return min(p99(latencies_ms(wire, topic, seconds / 3)) for _ in range(3))
+
+
 def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
-    """Takes 1.5 times `seconds`, and a few more. The flood's first burst is included."""
+    """Measure a quiet and a flooded period of `seconds` each. The flood's first burst is included."""
     with (
         tempfile.TemporaryDirectory(prefix="moldau-bench-") as directory,
         tenant_process(
@@ -212,13 +217,13 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
             new_topic(red, name=FLOODED.name)
         topic = new_topic(wire)
         latencies_ms(wire, topic, min(WARM_UP_S, seconds))
-        quiet = latencies_ms(wire, topic, seconds / 2)
+        quiet = quiet_p99(wire, topic, seconds)
         with _flooding(site):
             cpu_s, began = broker.cpu_seconds(), time.perf_counter()
             flooded = latencies_ms(wire, topic, seconds)
             cores = (broker.cpu_seconds() - cpu_s) / (time.perf_counter() - began)
             usage = tenants.describe_tenant(site.root, "red").usage
-    return FloodResult(p99(quiet), p99(flooded), flooded[-1], cores, usage)
+    return FloodResult(quiet, p99(flooded), flooded[-1], cores, usage)
 
 
 @dataclass(slots=True)

@@ -23,7 +23,7 @@ from bench.delaying_proxy import HOST, delaying_proxy
 from bench.figures import Better, Ceiling, Figure
 from bench.rows import GB, Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage, librdkafka, produce_bulk, run_program
-from bench.tenant_flood import latencies_ms, p99
+from bench.tenant_flood import latencies_ms, p99, quiet_p99
 from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
@@ -79,7 +79,7 @@ class ProduceDuringUploads:
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         if side.name != "moldau":
             return Measured({}, Usage())
-        volume = max(scale.bulk_bytes, 400_000_000)  # less is uploaded too soon for a p99
+        volume = max(scale.bulk_bytes // 2, 400_000_000)  # less is uploaded too soon for a p99
         has_room = MEMORY_FOLDER.is_dir() and shutil.disk_usage(MEMORY_FOLDER).free > 2 * volume
         with (
             _emptied(side.broker.directory),
@@ -101,7 +101,7 @@ class ProduceDuringUploads:
             BrokerPool(Connection.build(bootstrap, bootstrap)) as brokers,
         ):
             latencies_ms(wire, MEASURED, scale.warm_up_seconds)
-            quiet = p99(latencies_ms(wire, MEASURED, 5 * scale.seconds))
+            quiet = quiet_p99(wire, MEASURED, 5 * scale.seconds)
             alter_configs(brokers.any, TOPIC_RESOURCE, ARCHIVE, TIERED, ())
             wait_until(lambda: (archive.offset(LATEST_TIERED) or 0) > 0, "a segment is uploaded", timeout_s=PATIENCE_S)
             latencies: list[float] = []
