@@ -224,6 +224,11 @@ class BulkReader:
         """Return the partitions that were read to the end, according to their last responses."""
         return {key for key, end in self._ends.items() if self._positions[key] >= end} | self.at_limit()
 
+    def has_caught_up(self, key: PartitionKey, since_ms: int) -> bool:
+        """Return whether a partition was read up to a high watermark that was requested at or after `since_ms`."""
+        high_watermark, sent_ms = self.timed_ends.get(key, (0, -1))
+        return sent_ms >= since_ms and self._positions.get(key, -1) >= high_watermark
+
     def at_limit(self) -> set[PartitionKey]:
         """Return the partitions that were read up to their `limits` and have later records. Fetches omit them."""
         return {key for key, at in self.limits.items() if self._ends.get(key, 0) > at and self._positions[key] >= at}

@@ -189,7 +189,7 @@ class WorkerSession:
                 rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
                 self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
                 is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
-                is_due = is_due or (self._ends_itself and self._is_drained())  # waiting would gather no more records
+                is_due = is_due or (self._ends_itself and self._is_drained() and not self._awaits_own_writes())
                 if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
                     began_s = time.monotonic()
                     is_busy = self.commit() or not self._is_drained()
@@ -218,6 +218,17 @@ class WorkerSession:
         """Return whether all known records were fed to the engine, and the engine has no backlog."""
         has_unfed = self._waiting or self._parts or self._barrier.positions or self._reader.drained() < self.group.open
         return not (has_unfed or self._engine.has_more_work)
+
+    def _awaits_own_writes(self) -> bool:
+        """Return whether records of the last commit may still arrive from an internal partition.
+
+        A transaction becomes visible in one partition after another. A commit in between would make a join store all
+        rows of its first input, only to delete them when the second input arrives.
+        """
+        if self.writer.in_transaction:  # the high watermarks cannot be reached before the next commit
+            return False
+        places = self._engine.repartition_partitions()
+        return not all(self._reader.has_caught_up(place, self._committed_ms) for place in places)
 
     def _has_finished(self, idle_s: float) -> bool:
         """Return whether a run with `once` may end. Call this after a commit that had nothing to do.

@@ -143,6 +143,27 @@ def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InPro
     producer.abort_transaction(30)
 
 
+def test_catching_up_needs_a_recent_fetch_and_no_open_transaction(broker: InProcessBroker) -> None:
+    make_topic(address(broker), "orders", 2)
+    finished, blocked = ("orders", 0), ("orders", 1)
+    produce(broker, "orders", ["a"])
+    producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce("orders", "not committed", partition=1)
+    assert producer.flush(30) == 0
+    with BulkReader(connection(broker)) as reader:
+        reader.seek({finished: 0, blocked: 0})
+        assert not reader.has_caught_up(finished, 0)
+        assert values(reader, 1) == [(0, "a")]
+        assert reader.drained() == {finished, blocked}
+        _, sent_ms = reader.timed_ends[finished]
+        assert reader.has_caught_up(finished, sent_ms)
+        assert not reader.has_caught_up(finished, sent_ms + 1)
+        assert not reader.has_caught_up(blocked, sent_ms)
+    producer.abort_transaction(30)
+
+
 def test_reading_can_start_in_the_middle_of_a_batch(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a", "b", "c", "d"], **{"linger.ms": "100"})
