@@ -24,7 +24,6 @@ from obstore.store import S3Store
 
 from moldau.core.base import s3
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import KIB
 from moldau.core.base.s3 import Digest, Failure, Kind
 from moldau.core.log.remote.config import ENDPOINT, REGION, TIMEOUT, URL, RemoteConfig, endpoint_problem
 from moldau.core.log.remote.manifest import CLAIM
@@ -36,9 +35,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
-# An upload is passed to obstore in pieces of this size. One large buffer would be sent by a single system call, during
-# which a kernel without preemption keeps the broker off that processor for milliseconds.
-SEND_BYTES = 8 * KIB
 DELETE_KEYS_MAX = 1000  # S3's limit for one request
 # Object metadata with a random id for each conditional write. It tells apart writes that have the same content.
 WRITE_ID = "moldau-write"
@@ -193,10 +189,9 @@ class BucketStore:
 
     def _upload(self, key: str, content: bytes, **options: Any) -> str:
         """Upload an object and return its ETag. Add a checksum if the store demands one, as with Object Lock."""
-        digest, view = self._digest, memoryview(content)
-        pieces = [view[start : start + SEND_BYTES] for start in range(0, len(view), SEND_BYTES)]
+        digest = self._digest
         while True:
-            put = partial(self._uploader(digest, content).put, key, pieces, use_multipart=False, **options)
+            put = partial(self._uploader(digest, content).put, key, content, use_multipart=False, **options)
             try:
                 etag = self._request("write", key, put)["e_tag"]
             except _RequestFailed as error:

@@ -19,9 +19,7 @@ import msgspec
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.memory import keep_freed_memory
-from moldau.core.base.options import KIB
 from moldau.core.base.orphans import leave_stopping_to_parent
-from moldau.core.base.priority import lower_priority
 from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
@@ -30,18 +28,6 @@ from moldau.core.server.subprocesses.remote_messages import FAILURES, Reply, Req
 
 NICE = 10
 BURST_S = 1.0
-READ_BYTES = 128 * KIB
-
-
-class SmallReadFiles(OsFiles):
-    """Reads files in small pieces, because a kernel without preemption makes the broker wait for a whole read."""
-
-    def pread(self, handle: int, size: int, position: int) -> bytes:
-        end, pieces = position + size, []
-        while position < end and (piece := super().pread(handle, min(READ_BYTES, end - position), position)):
-            pieces.append(piece)
-            position += len(piece)
-        return b"".join(pieces)
 
 
 class RateLimit:
@@ -66,7 +52,7 @@ class Worker:
 
     def __init__(self, *, writes: bool) -> None:
         self._writes = writes
-        self._files = SmallReadFiles()
+        self._files = OsFiles()
         self._limit = RateLimit()
         self._output = threading.Lock()
 
@@ -100,7 +86,7 @@ def main() -> None:
     leave_stopping_to_parent()
     writes = sys.argv[1] == "write"
     if writes:
-        lower_priority(NICE)
+        os.nice(NICE)
     keep_freed_memory()
     worker, decoder = Worker(writes=writes), msgspec.json.Decoder(Request)
     for line in sys.stdin.buffer:
