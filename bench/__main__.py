@@ -36,7 +36,7 @@ from bench.mirror import MirrorCatchUp
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
-from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, all_rows
+from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, SmallProduce, all_rows
 from bench.share_groups import share_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
@@ -177,7 +177,9 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("rows", nargs="*", help="parts of rows' names; NAME$ ends there (default: the main rows)")
     parser.add_argument("--list", action="store_true", help="list all rows, or the named ones, and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
-    parser.add_argument("--rounds", type=int, help="interleaved rounds per row (default: 3)")
+    parser.add_argument(
+        "--rounds", type=int, help="rounds per row (default: 3; tripled for small requests)"
+    )
     parser.add_argument("--seconds", type=float, help="length of a round of small requests")
     parser.add_argument("--sides", default="moldau,peer", help="moldau,peer or one of them")
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
@@ -265,6 +267,8 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
         if not isinstance(row, Failover) and (cores := warm_up_jvms(row, side, scale)) is not None:
             for each in rounds.values():
                 each.jit_cores = cores
+    if isinstance(row, SmallProduce):  # its rate follows the machine's speed, which changes within seconds
+        scale = replace(scale, rounds=3 * scale.rounds, seconds=scale.seconds / 2)
     os.sync()  # or the first round would wait for the disk to take what earlier rows have written
     for (results, ceilings), other_cores in quiet_rounds(partial(run_round, row, sides, scale, filler), scale):
         for side, got in zip(sides, results, strict=True):

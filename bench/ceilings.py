@@ -14,7 +14,7 @@ from bench.build import program
 from bench.figures import Ceiling
 from bench.sides import run_program
 
-SECONDS = 1.0
+SECONDS = 0.5
 _BATCH_BYTES = 170  # one record of 100 bytes
 _COPY_BYTES = 1 << 20
 

@@ -142,6 +142,7 @@ class NginxToTopic:
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         place, topic = _place(side), f"nginx-{side.name}-{round_number}"
         path = place / "nginx.log"
+        goal = _lines_of(scale) // (10 if side.name == "peer" else 5)  # the peer needs longer for each line
         with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
             make_topic(broker.bootstrap, topic)
             if side.name == "peer":
@@ -153,9 +154,7 @@ class NginxToTopic:
             settings = {"bootstrap.servers": broker.bootstrap, "group.id": "ends"}
             with program as process, closing(confluent_kafka.Consumer(settings)) as consumer:
                 first = TopicPartition(topic, 0, 0)
-                lines, used = steady(
-                    process, lambda: consumer.get_watermark_offsets(first, 30)[1], _lines_of(scale) // 5
-                )
+                lines, used = steady(process, lambda: consumer.get_watermark_offsets(first, 30)[1], goal)
                 consumer.assign([first])
                 record = consumer.poll(PATIENCE_S)
                 if record is None or json.loads(record.value() or b"{}").get("method") != "GET":

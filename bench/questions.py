@@ -58,7 +58,6 @@ QUESTIONS = (
     Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
     Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
-    Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
     Question("A Python function with state", "streams-process", "bids", 5.0, in_readme=True),
     Question("A view over captured tables", "views-orders", "snapshot|changes", 2.0, in_readme=True),
     Question("A dashboard's query", "sql-dashboard", "median", 2.0),

@@ -115,9 +115,9 @@ class Nexmark(PeerRow):
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         if not self._topics:
-            events = scale.bulk_bytes * 3 // 2000
+            events = scale.bulk_bytes // 1000
             # Only 8 % of the events are persons and auctions: so few would measure little but the start of a job.
-            self._topics = {**generate(4 * events, bids=False), "bids": generate(events)["bids"]}
+            self._topics = {**generate(6 * events, bids=False), "bids": generate(events)["bids"]}
             self._broker, self._nearly_empty = (self._start_broker(side, name, INPUTS) for name in ("both", "empty"))
             for topic, frame in self._topics.items():
                 produce_events(self._broker.bootstrap, topic, with_closing_event(frame))
@@ -204,7 +204,7 @@ class Processor(PeerRow):
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         if not self._topics:
-            bids = generate(scale.bulk_bytes // 2000)["bids"]
+            bids = generate(scale.bulk_bytes // 4000)["bids"]
             self._topics = {self.topic: bids}
             self._broker = self._start_broker(side, "both", [self.job])
             produce_events(self._broker.bootstrap, self.topic, bids, bids["bidder"].cast(pl.String))

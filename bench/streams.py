@@ -121,10 +121,11 @@ class StreamsCount(ViewCountRow):
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         program = self.programs[side.name]
+        backlog = _records(scale) // (3 if side.name == "peer" else 1)  # the peer needs longer for each record
         with closing(_group(program.bootstrap, side.name)) as consumer:
             first = consumer.get_watermark_offsets(TopicPartition("views", 0), PATIENCE_S)[1]
-            _produce(program.bootstrap, program.next_records(_records(scale)))
-            records, used = steady(program.process, lambda: _committed(consumer, "views") - first, _records(scale))
+            _produce(program.bootstrap, program.next_records(backlog))
+            records, used = steady(program.process, lambda: _committed(consumer, "views") - first, backlog)
         return Measured({self.rate: records / used.seconds, self.cpu: used.cpu_seconds / records * 1e6}, used)
 
 

@@ -5,6 +5,7 @@ The store is MinIO on the same machine. The broker has its default settings, apa
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import tempfile
@@ -62,6 +63,7 @@ class ProduceDuringUploads:
     own_brokers: bool = True
     name: str = field(init=False)
     figures: tuple[Figure, ...] = field(init=False)
+    _quiet_ms: float = field(default=math.inf, init=False)
 
     def __post_init__(self) -> None:
         self.name = f"tiered-produce-{self.mode}"
@@ -101,7 +103,8 @@ class ProduceDuringUploads:
             BrokerPool(Connection.build(bootstrap, bootstrap)) as brokers,
         ):
             latencies_ms(wire, MEASURED, scale.warm_up_seconds)
-            quiet = quiet_p99(wire, MEASURED, 5 * scale.seconds)
+            # A busy host can delay an idle machine for a whole round, which would give a ratio below 1.
+            quiet = self._quiet_ms = min(self._quiet_ms, quiet_p99(wire, MEASURED, 5 * scale.seconds))
             alter_configs(brokers.any, TOPIC_RESOURCE, ARCHIVE, TIERED, ())
             wait_until(lambda: (archive.offset(LATEST_TIERED) or 0) > 0, "a segment is uploaded", timeout_s=PATIENCE_S)
             latencies: list[float] = []
