@@ -9,8 +9,8 @@ All parts are checked before any part starts. They then start in this order:
 3. the worker, programs, projections, subscriptions, console and SQL port;
 4. the services.
 
-If the broker, registry, worker or console fails at its first start, `up` exits. A service that exits with 0 has
-finished. Any other part that ends is restarted.
+If the broker, registry, worker, console or SQL port fails at its first start, `up` exits. A service that exits with 0
+has finished. Any other part that ends is restarted.
 
 A shutdown stops the services and source connectors first. It then waits for the other parts to catch up, and stops them
 in reverse order.

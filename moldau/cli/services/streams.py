@@ -72,7 +72,7 @@ def run(
 
     Several instances, on any machines, share the partitions. PROGRAM may also be a faust.App.
 
-    With several processes or instances, or if the program reads its own output, --once exits only when input pauses.
+    If the program reads its own output, --once exits only when input pauses.
 
     \b
     Examples:

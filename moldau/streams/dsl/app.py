@@ -469,7 +469,7 @@ class App:
             http: The HOST:PORT on which to serve queries, status and metrics, or "" for no HTTP server. The default is
                 127.0.0.1:8084, or a free port if that one is in use.
             once: Whether to return after the available input has been processed. Open windows stay open.
-                Beside other instances, or if the program reads its own output, it returns only when input pauses.
+                If the program reads its own output, it returns only when input pauses.
             rebuild: Whether to first recompute the state and the table outputs that are affected by a change to the
                 program.
             keep_state: Whether to keep the stored state after a change to the program. The message of `StateMismatch`

@@ -13,7 +13,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
-from moldau.client.model import LATEST
+from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
 
@@ -28,11 +28,14 @@ class InputEnd:
         self._awaited: dict[Partition, int] = {}  # the end offsets that other instances must reach
         self._awaited_ms = -1  # the time of the commit after which they were looked up
         self._external = set(engine.plan.inputs).difference(engine.plan.internal_topics)
-        self._reads_own_output = not self._external.isdisjoint(engine.plan.written_topics)
+        self._inputs = {place for place in self.partitions if place[0] in self._external}
         self._rebalances = 0
         self._first_ends: dict[Partition, int] = {}  # the inputs' high watermarks after the last rebalance
         self._limits: dict[Partition, int] = {}
         self.limits_ms = 0  # when the limits were looked up
+        self._newest: dict[Partition, int] = {}  # the external inputs' ends at the last call of `is_passed`
+        self._goal: dict[Partition, int] = {}  # the offsets that the group must commit in the current round
+        self._rounds_left = len(engine.plan.inputs) - len(self._external)
 
     def limits(self, own: set[Partition], written: Iterable[str]) -> Mapping[Partition, int]:
         """Return the offsets at which to stop reading the inputs, given this process's partitions and written topics.
@@ -40,12 +43,12 @@ class InputEnd:
         There are no limits if other processes share the work, or if the program writes to an input. Newer records could
         then still arrive, and would be joined with tables that are no longer read.
         """
-        if own != self.partitions or self._reads_own_output or not self._external.isdisjoint(written):
+        if own != self.partitions or self._reads_own_output(written):
             return {}
         if self._rebalances != self._engine.clock.rebalances:  # another instance may have read further
             self._rebalances, self._first_ends, self._limits = self._engine.clock.rebalances, {}, {}
         if not self._limits:
-            inputs = {place for place in own if place[0] in self._external}
+            inputs = self._inputs
             tables = inputs & {table for place in own for table in self._engine.join_tables.awaited(*place)}
             with suppress(KafkaError, Unreachable), BulkReader(self._connection) as reader:
                 self._first_ends = self._first_ends or reader.offsets(inputs, LATEST, with_open=True)
@@ -56,6 +59,29 @@ class InputEnd:
                     # Tables are looked up last, so that they have every row that was written before a stream's record.
                     self._limits = stable | reader.offsets(tables, LATEST, refresh=False)
         return self._limits
+
+    def is_passed(self, written: Iterable[str]) -> bool:
+        """Return whether input still arrives, and the group has processed all records that preceded the first call.
+
+        This ends a run that has no limits. The group must first commit the inputs' ends. It must then commit the ends
+        of the internal topics, in one round for each such topic, because a record may pass through all of them. The
+        result is always False if the program writes to an input, because a record can then need any number of rounds.
+        """
+        if self._reads_own_output(written):
+            return False
+        with suppress(KafkaException, KafkaError, Unreachable), BulkReader(self._connection) as reader:
+            before, self._newest = self._newest, reader.offsets(self._inputs, LATEST)
+            self._goal = self._goal or self._newest
+            if not before or before == self._newest:
+                return False
+            committed = self._admin.committed(self._engine.plan.app)
+            starts = reader.offsets(self._goal, EARLIEST)  # an emptied partition may never get a commit
+            if all(max(committed.get(place, 0), starts[place]) >= end for place, end in self._goal.items()):
+                if not self._rounds_left:
+                    return True
+                self._goal = self._ends(self.partitions - self._inputs)
+                self._rounds_left -= 1
+        return False
 
     def is_reached(self, positions: Mapping[Partition, int]) -> bool:
         """Return whether each of these partitions ends at the given offset.
@@ -82,6 +108,9 @@ class InputEnd:
             committed = self._admin.committed(plan.app)
             return all(committed.get(place, 0) >= end for place, end in self._awaited.items())
         return False
+
+    def _reads_own_output(self, written: Iterable[str]) -> bool:
+        return not self._external.isdisjoint([*self._engine.plan.written_topics, *written])
 
     @cached_property
     def _admin(self) -> Admin:

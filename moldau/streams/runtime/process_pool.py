@@ -183,13 +183,15 @@ class ProcessPool:
         self._thread.start()
 
     def has_finished(self, own: WorkerActivity, partitions: int) -> bool:
-        """Return whether all processes have been idle at the same time for long enough.
+        """Return whether all processes have passed the end of the input, or were idle together for long enough.
 
         They must stop together, because a process that stopped alone could leave records unread.
         """
         activities = [own, *filter(None, (worker.latest.activity for worker in self._workers))]
         if len(activities) < self.processes:
             return False
+        if all(entry.is_past_end for entry in activities):
+            return True
         idle_s = min(entry.checked_s for entry in activities) - max(entry.busy_s for entry in activities)
         return idle_s > (ONCE_IDLE_S if sum(entry.tasks for entry in activities) >= partitions else _OTHER_INSTANCES_S)
 

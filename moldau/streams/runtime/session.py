@@ -86,6 +86,7 @@ class WorkerActivity(NamedTuple):
     busy_s: float
     checked_s: float = 0.0
     tasks: int = 0
+    is_past_end: bool = False  # whether a run with `once` has only records left that arrived after its start
 
 
 class WorkerSession:
@@ -130,6 +131,8 @@ class WorkerSession:
         self._engine: StreamEngine
         self._barrier: TableBarrier
         self._input_end: InputEnd
+        self._end_check_s = time.monotonic() + ONCE_IDLE_S
+        self._has_passed_end = False
         self._global_tables: GlobalTableReader
         # The engine is not ready for these partitions yet. Each maps to the offset at which reading will resume.
         self._waiting: dict[Partition, int] = {}
@@ -204,12 +207,15 @@ class WorkerSession:
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
-                    self.activity = WorkerActivity(busy_s, due, len(self.group.open))
-                    if self._ends_itself and not is_busy and self._has_finished(began_s - busy_s):
+                    is_past_end = self.once and self._is_past_end()
+                    self.activity = WorkerActivity(busy_s, due, len(self.group.open), is_past_end)
+                    if self._ends_itself and (is_past_end or (not is_busy and self._has_finished(began_s - busy_s))):
                         warn_of_held_windows(self._engine)
                         self._worker.stopping.request()
             if self.group.owns_partitions:
                 self.commit()
+            if self.once:
+                self._warn_of_open_transactions()
             clean = True
         finally:
             self._end(clean=clean)
@@ -229,6 +235,25 @@ class WorkerSession:
             return False
         places = self._engine.repartition_partitions()
         return not all(self._reader.has_caught_up(place, self._committed_ms) for place in places)
+
+    def _is_past_end(self) -> bool:
+        """Return whether a run with `once` that reads without limits may end, although its input has not paused."""
+        if self._reader.limits or self._engine.has_more_work or self._engine.backlogged():
+            return False
+        if not self._has_passed_end and time.monotonic() >= self._end_check_s:
+            self._has_passed_end = self._input_end.is_passed(self.written)
+            self._end_check_s = time.monotonic() + ONCE_IDLE_S
+        return self._has_passed_end
+
+    def _warn_of_open_transactions(self) -> None:
+        """Warn about each input partition whose last records could not be read because of an open transaction."""
+        positions, drained = self._reader.positions, self._reader.drained()
+        for place, (end, _) in sorted(self._reader.timed_ends.items()):
+            if place[0] in self._external_topics and place in drained and positions[place] < end:
+                logger.warning(
+                    "%s-%d has an open transaction, so its records from offset %d on are left for the next run",
+                    *(*place, positions[place]),
+                )
 
     def _has_finished(self, idle_s: float) -> bool:
         """Return whether a run with `once` may end. Call this after a commit that had nothing to do.

@@ -8,6 +8,7 @@ import sys
 import time
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import Producer
@@ -20,6 +21,7 @@ from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime import process, session
 from moldau.streams.runtime.input_end import InputEnd
+from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.run_summary import run_summary
 from moldau.streams.runtime.status import described
 from moldau.streams.runtime.worker import StreamWorker
@@ -217,6 +219,78 @@ def test_limits_need_all_partitions_and_finished_transactions_and_last_until_a_r
         assert end.limits(end.partitions, []) == {("words", 0): 0, ("words", 1): 0}
         engine.clock.rebalances += 1
         assert end.limits(end.partitions, []) == {}
+
+
+@pytest.mark.slow
+def test_live_input_is_passed_once_the_group_has_committed_each_stage(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+    plan = app.plan()
+    repartition = plan.stages[0].repartition
+
+    def is_passed_after(*topics: str, written: tuple[str, ...] = ()) -> bool:
+        for topic in topics:
+            producer.produce(topic, "word")
+        assert producer.flush(30) == 0
+        return end.is_passed(written)
+
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        for topic in plan.inputs:
+            make_topic(connection.bootstrap, topic, 1)
+        producer, admin = Producer({"bootstrap.servers": connection.bootstrap}), Admin(connection)
+        end = InputEnd(connection, StreamEngine(plan, dict.fromkeys(plan.inputs, 1), print))
+        assert not any(is_passed_after("words") for _ in range(3))
+        admin.commit("test", {("words", 0): 1})
+        assert not any(is_passed_after("words", repartition) for _ in range(3))
+        admin.commit("test", {(repartition, 0): 1})
+        assert not is_passed_after()  # after a pause, the run finishes all its work
+        assert not is_passed_after("words", written=("words",))
+        assert is_passed_after("words")
+
+
+@pytest.mark.slow
+def test_it_ends_on_live_input_with_a_warning_if_a_transaction_stays_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    app = App("test")
+    app.stream("words", value=str).to("copies")
+    read, reads = BulkReader.read, iter(range(5000))
+
+    def live(reader: BulkReader, timeout_s: float) -> list[FetchedPartition]:
+        assert next(reads, None) is not None, "the run does not end"
+        producer.produce("words", "later", partition=1)
+        assert producer.flush(30) == 0
+        return read(reader, timeout_s)
+
+    monkeypatch.setattr(BulkReader, "read", live)
+    monkeypatch.setattr(session, "ONCE_IDLE_S", 0.2)
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topic(connection.bootstrap, "words", 2)
+        producer = Producer({"bootstrap.servers": connection.bootstrap})
+        stalled = connection.producer({"transactional.id": "open"})
+        stalled.list_topics("words", 30)
+        stalled.init_transactions(30)
+        stalled.begin_transaction()
+        for client in producer, stalled, producer:
+            client.produce("words", "word", partition=0)
+            assert client.flush(30) == 0
+        worker = StreamWorker(app.plan(), connection, ShutdownFlag(), once=True)
+        worker.run()
+    assert worker.session is not None
+    assert worker.session.committed["words", 0] == 1
+    assert [text for text in caplog.messages if "open transaction" in text] == [
+        "words-0 has an open transaction, so its records from offset 1 on are left for the next run"
+    ]
+
+
+@pytest.mark.parametrize("passed", [(True, True), (True, False), (False, True)])
+def test_busy_processes_stop_only_when_all_have_passed_the_end(passed: tuple[bool, bool]) -> None:
+    own, child = (session.WorkerActivity(5.0, 5.0, 1, is_past_end) for is_past_end in passed)
+    pool = ProcessPool(command=[], processes=2)
+    pool._workers = [Mock(latest=Mock(activity=child))]
+    assert pool.has_finished(own, partitions=2) == all(passed)
 
 
 _WITH_OPEN_FILE = """
