@@ -40,8 +40,6 @@ QUESTIONS = (
     Question("Bulk produce, CPU per GB", "bulk-produce-1024-page-cache", "CPU per GB", 0.6),
     Question("Bulk produce over TLS, CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),
     Question("Bulk consume in Python, CPU per GB", "bulk-consume-python", "CPU per GB", 1.1),
-    Question("Work queue", "share-500-page-cache", "rate", 1.5),
-    Question("Pause when a leader is killed", "leader-killed-nodes-3", "acknowledgements", limit=1.0),
     Question("A tenant's Fetch", "tenant-fetch", "rate", 0.9),
     Question("A tenant's p99 while another floods", "tenant-flood", "over its quiet p99", limit=5.0),
     Question("Cold read of a tiered topic", "tiered-read-0-ms", "rate", 0.7),

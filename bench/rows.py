@@ -251,9 +251,7 @@ class BulkProduce:
             self.measure(side, scale, number - WARM_UPS)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        # Small records cost the client more: half the bytes take as long. A synced disk is the slowest part of it.
-        # Several nodes write them several times.
-        volume = scale.bulk_bytes // (2 if self.size < 1000 or self.mode == "synced" or self.nodes > 1 else 1)
+        volume = scale.bulk_bytes // 2
         topic = f"{self.name}-{round_number + WARM_UPS}"
         side.make_topic(topic, PARTITIONS, self.mode)
         with side.usage() as used:

@@ -61,7 +61,7 @@ class TwoProcesses:
         if self._expected:
             return
         # With this delay, both processes get their partitions in the first rebalance.
-        configs = {"group.initial.rebalance.delay.ms": "1500"}
+        configs = {"group.initial.rebalance.delay.ms": "3000"}
         self._broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / "both", configs))
         events = max(scale.bulk_bytes // 250, 2_000_000)
         topics = {**generate(4 * events, bids=False), "bids": generate(events)["bids"]}
