@@ -45,7 +45,7 @@ PEER = f"MirrorMaker 2 of Kafka {peer.VERSION}"
 RECORD_BYTES = 1024
 COMPRESSION = {"uncompressed": "none", "lz4": "lz4"}  # by the name of the source's topic
 TIMEOUT_S = 120.0
-WARM_UP_S = 60.0
+WARM_UP_S = 180.0
 _LATEST = -1
 # The parallel collector has a higher throughput than G1, which Kafka's start script selects.
 _JVM = ("-Xms2G", "-Xmx2G", "-XX:+UseParallelGC", "-XX:+AlwaysPreTouch")
