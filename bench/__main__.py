@@ -178,7 +178,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--list", action="store_true", help="list all rows, or the named ones, and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
     parser.add_argument("--rounds", type=int, help="rounds per row (default: 3; tripled for small requests)")
-    parser.add_argument("--seconds", type=float, help="length of a round of small requests")
+    parser.add_argument("--seconds", type=float, help="length of a timed round (halved for small requests)")
     parser.add_argument("--sides", default="moldau,peer", help="moldau,peer or one of them")
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
     parser.add_argument("--output", type=Path, help="write the results of this run to a JSON file")
