@@ -212,7 +212,9 @@ def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folde
 def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, folder):
     model.archive(90)
     broker.stop()
-    victim = sorted((path for path in objects(folder) if path.suffix == ".log"), key=lambda path: path.name)[3]
+    # Segments roll by time, so a chunk at a fixed position may hold no event of stream "a".
+    event = b'"number":%d,' % model.numbers("a")[10]
+    (victim,) = (path for path in objects(folder, "*.log") if event in path.read_bytes())
     victim.write_bytes(victim.read_bytes().replace(b"x", b"y"))
     broker.start()
     with model.store() as store:
