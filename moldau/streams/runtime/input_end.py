@@ -29,6 +29,7 @@ class InputEnd:
         self._awaited_ms = -1  # the time of the commit after which they were looked up
         self._external = set(engine.plan.inputs).difference(engine.plan.internal_topics)
         self._inputs = {place for place in self.partitions if place[0] in self._external}
+        self._outputs = engine.plan.written_topics
         self._rebalances = 0
         self._first_ends: dict[Partition, int] = {}  # the inputs' high watermarks after the last rebalance
         self._limits: dict[Partition, int] = {}
@@ -110,7 +111,7 @@ class InputEnd:
         return False
 
     def _reads_own_output(self, written: Iterable[str]) -> bool:
-        return not self._external.isdisjoint([*self._engine.plan.written_topics, *written])
+        return not self._external.isdisjoint([*self._outputs, *written])
 
     @cached_property
     def _admin(self) -> Admin:

@@ -64,6 +64,40 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(
 
 
 @pytest.mark.slow
+def test_it_does_not_commit_between_the_partitions_of_its_own_transaction(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = App("test")
+    words = app.stream("words", value=str)
+    for name in "early", "late":
+        words.group_by("value").aggregate(name, n=count()).to(name)
+    plan = app.plan()
+    early, late = (stage.repartition for stage in plan.stages)
+    request, commits = BulkReader._request, list[dict]()
+
+    def delayed(reader: BulkReader, partitions: list) -> object:
+        """Hide one repartition topic for five fetches after the other has arrived, as a late commit marker would."""
+        if (late, 0) in reader.drained() and len(commits) < 5:
+            partitions = [partition for partition in partitions if partition[0] != (late, 0)]
+            if reader.positions[early, 0]:
+                commits.append(dict(worker.session.committed))
+        return replace(request(reader, partitions), max_wait_ms=10)
+
+    monkeypatch.setattr(BulkReader, "_request", delayed)
+    monkeypatch.setattr(session, "ONCE_IDLE_S", 3600.0)
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides={"commit.interval.ms": "60000"})
+        producer = Producer({"bootstrap.servers": connection.bootstrap})
+        make_topic(connection.bootstrap, "words", 1)
+        producer.produce("words", "word")
+        assert producer.flush(30) == 0
+        worker = StreamWorker(plan, connection, ShutdownFlag(), once=True)
+        worker.run()
+    assert [committed.get((early, 0), 0) for committed in commits] == [0] * 5
+    assert worker.session.written["early"] == worker.session.written["late"] == 1
+
+
+@pytest.mark.slow
 def test_it_ends_with_a_summary_of_its_dropped_records(
     tmp_path: Path,
     caplog: pytest.LogCaptureFixture,
