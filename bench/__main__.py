@@ -45,7 +45,7 @@ from bench.sql_scan import SqlScan
 from bench.stream_index import stream_index_rows
 from bench.stream_latency import StreamsLatency
 from bench.stream_peers import stream_peer_rows
-from bench.stream_scaling import TwoProcesses
+from bench.stream_scaling import scaling_rows
 from bench.stream_start import StreamStart
 from bench.streams import streams_rows
 from bench.syslog import syslog_rows
@@ -144,7 +144,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         WordCount(),
         *view_rows(),
         StreamsLatency(),
-        TwoProcesses(),
+        *scaling_rows(),
         SqlScan(),
         SqlDashboard(),
         *connect_rows(),
@@ -159,7 +159,8 @@ def rows_by_start() -> dict[Start, list[Row]]:
         StreamStart(),
         *balancer_rows(),
         *tiered_rows(),
-        MirrorCatchUp(),
+        MirrorCatchUp("mirror", "page-cache"),
+        MirrorCatchUp("mirror-synced", "synced"),
     ]
     return {
         started: of_one_broker,

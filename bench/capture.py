@@ -1,4 +1,4 @@
-"""The row of change data capture: PostgreSQL's changes into a topic, beside a live Debezium.
+"""The rows of change data capture: PostgreSQL's changes into a topic, beside a live Debezium.
 
 Both write JSON without schemas to a Moldau broker. The rate is that of draining a backlog of inserts, 100 to a
 transaction; Moldau commits in Kafka transactions and Debezium does not. Debezium has producer batches of 128 KiB,
@@ -83,39 +83,38 @@ class PostgresCapture:
 
     name = "capture-postgresql"
     own_brokers = True
+    transactions = "enabled"
 
     def __init__(self) -> None:
         self.rate = Figure("PostgreSQL capture: rate", "changes/s", "page-cache", Better.HIGHER, PEER)
         self.cpu = Figure("PostgreSQL capture: worker CPU per million", "s", "page-cache", against=PEER)
         self.memory = Figure("PostgreSQL capture: peak memory", "MB", "page-cache", against=PEER)
-        self.latency = Figure("PostgreSQL capture: commit to topic, p50", "ms", "page-cache", against=PEER)
         self._stack = ExitStack()
-        self._workers: dict[str, tuple[Worker, Worker]] = {}  # by side: for the rate, and for the latency
+        self._workers: dict[str, Worker] = {}  # by side
         self._runs = 0
 
     @property
     def figures(self) -> tuple[Figure, ...]:
-        return (self.rate, self.cpu, self.memory, self.latency)
+        return (self.rate, self.cpu, self.memory)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         place = side.broker.directory.parent / "capture"
         if not self._workers:
             self._prepare(place, scale)
-        self._workers[side.name] = self._start_workers(side, place)
+        self._workers[side.name] = self._start_debezium(place) if side.name == "peer" else self._start_moldau(place)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        bulk, prompt = self._workers[side.name]
-        changes, used = self._drain(bulk)
+        worker = self._workers[side.name]
+        changes, used = self._drain(worker)
         values = {
             self.rate: changes / used.seconds,
             self.cpu: used.cpu_seconds / changes * 1e6,
-            self.memory: bulk.peak_bytes() / 1e6,
-            self.latency: self._latency_ms(prompt, scale.seconds),
+            self.memory: worker.peak_bytes() / 1e6,
         }
         return Measured(values, used)
 
     def jvm_pids(self, side: Side) -> list[int]:
-        return [self._workers[side.name][0].process.pid] if side.name == "peer" else []
+        return [self._workers[side.name].process.pid] if side.name == "peer" else []
 
     def close(self) -> None:
         self._stack.close()
@@ -138,24 +137,22 @@ class PostgresCapture:
             "CHECKPOINT",
         )
 
-    def _start_workers(self, side: Side, place: Path) -> tuple[Worker, Worker]:
-        if side.name == "peer":
-            settings = {**_JSON, "producer.batch.size": "131072"}
-            debezium = Debezium(place, self._broker.bootstrap, ["postgres"], settings, jvm=_JVM)
-            self._stack.enter_context(debezium)
-            return (Worker(debezium.process, debezium.url),) * 2
-        return self._start_moldau(place, "enabled"), self._start_moldau(place, "disabled")
+    def _start_debezium(self, place: Path) -> Worker:
+        settings = {**_JSON, "producer.batch.size": "131072"}
+        debezium = Debezium(place, self._broker.bootstrap, ["postgres"], settings, jvm=_JVM)
+        self._stack.enter_context(debezium)
+        return Worker(debezium.process, debezium.url)
 
-    def _start_moldau(self, place: Path, transactions: str) -> Worker:
+    def _start_moldau(self, place: Path) -> Worker:
         url = f"http://127.0.0.1:{free_port()}"
         settings = {
             **_JSON,
             "bootstrap.servers": self._broker.bootstrap,
             "listeners": url,
-            "group.id": f"capture-{transactions}",
-            "exactly.once.source.support": transactions,
+            "group.id": "capture",
+            "exactly.once.source.support": self.transactions,
         }
-        path = place / f"worker-{transactions}.properties"
+        path = place / "moldau-worker.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         command = [sys.executable, "-m", "moldau", "connect", "run", str(path)]
         worker = Worker(self._stack.enter_context(running(command, path.with_suffix(".log"))), url)
@@ -195,6 +192,23 @@ class PostgresCapture:
             end = TopicPartition(topic, 0)
             return steady(worker.process, lambda: consumer.get_watermark_offsets(end, 30)[1], self._changes, 0.1)
 
+
+class CaptureLatency(PostgresCapture):
+    """Measures how long a single change takes to reach a consumer."""
+
+    name = "capture-latency"
+    transactions = "disabled"
+    latency = Figure("PostgreSQL capture: commit to topic, p50", "ms", "page-cache", against=PEER)
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (self.latency,)
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        worker = self._workers[side.name]
+        _, used = self._drain(worker)  # single commits alone would not warm up a JVM
+        return Measured({self.latency: self._latency_ms(worker, scale.seconds)}, used)
+
     def _latency_ms(self, worker: Worker, seconds: float) -> float:
         """From just before the commit until a consumer has the record. The first tenth is dropped."""
         with self._capturing(worker, "ticks", "SELECT pg_create_logical_replication_slot('{}', 'pgoutput')") as found:
@@ -215,7 +229,7 @@ class PostgresCapture:
 
 
 def capture_rows() -> list[Row]:
-    return [PostgresCapture()]
+    return [PostgresCapture(), CaptureLatency()]
 
 
 def _wait(condition: Callable[[], object], worker: Worker) -> None:

@@ -74,20 +74,22 @@ _SOCKET_BUFFERS = {"socket.send.buffer.bytes": "-1", "socket.receive.buffer.byte
 
 
 class MirrorCatchUp:
-    """Copies an uncompressed and a compressed topic in each round. The first round also compares all records."""
+    """Copies an uncompressed and a compressed topic in each round. The first round also compares all records.
 
-    name = "mirror"
+    `mode` is Moldau's durability. MirrorMaker always copies into the page cache.
+    """
+
     own_brokers = True
 
-    def __init__(self) -> None:
+    def __init__(self, name: str, mode: str) -> None:
+        self.name, self._mode = name, mode
+        against = PEER if mode == "page-cache" else f"{PEER}, not synced"
         self.rates: dict[str, Figure] = {}
         self.cpu: dict[str, Figure] = {}
-        self.synced_rates: dict[str, Figure] = {}
         for topic in COMPRESSION:
-            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", "page-cache", Better.HIGHER, PEER)
-            self.cpu[topic] = Figure(f"mirror: target's CPU per GB, {topic}", "s", "page-cache", against=PEER)
-            self.synced_rates[topic] = Figure(f"mirror: synced rate, {topic}", "MB/s", "synced", Better.HIGHER)
-        self.memory = Figure("mirror: peak memory above idle", "MB", "both")
+            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", mode, Better.HIGHER, against)
+            self.cpu[topic] = Figure(f"mirror: target's CPU per GB, {topic}", "s", mode, against=against)
+        self.memory = Figure("mirror: peak memory above idle", "MB", mode)
         self._stack = ExitStack()
         self._checksums: dict[str, list[int]] = {}  # of the source's partitions, by topic
         self._connectors = 0
@@ -95,7 +97,7 @@ class MirrorCatchUp:
 
     @property
     def figures(self) -> tuple[Figure, ...]:
-        return (*self.rates.values(), *self.cpu.values(), *self.synced_rates.values(), self.memory)
+        return (*self.rates.values(), *self.cpu.values(), self.memory)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         directory = side.broker.directory.parent
@@ -122,10 +124,8 @@ class MirrorCatchUp:
             if side.name == "peer":
                 usage = self._copy_with_mirror_maker(side, topic, round_number)
             else:
-                usage, memory_bytes = self._copy_with_moldau(side, topic, round_number, "page-cache")
-                synced_usage, synced_memory_bytes = self._copy_with_moldau(side, topic, round_number, "synced")
-                values[self.synced_rates[topic]] = 1000 / synced_usage.seconds
-                values[self.memory] = max(values.get(self.memory, 0), memory_bytes / 1e6, synced_memory_bytes / 1e6)
+                usage, memory_bytes = self._copy_with_moldau(side, topic, round_number)
+                values[self.memory] = max(values.get(self.memory, 0), memory_bytes / 1e6)
             values[self.rates[topic]] = 1000 / usage.seconds
             values[self.cpu[topic]] = usage.cpu_seconds
         return Measured(values, usage, self._is_rising)
@@ -181,9 +181,9 @@ class MirrorCatchUp:
         side.delete_topic(copy)
         return usage
 
-    def _copy_with_moldau(self, side: Side, topic: str, round_number: int, mode: str) -> tuple[Usage, int]:
+    def _copy_with_moldau(self, side: Side, topic: str, round_number: int) -> tuple[Usage, int]:
         """Copy a topic to a new broker. Return what the broker used per GB, and its peak memory above idle."""
-        broker = MoldauBroker(side.broker.directory, {"moldau.durability": mode})
+        broker = MoldauBroker(side.broker.directory, {"moldau.durability": self._mode})
         with broker, closing(BrokerPool(Connection(broker.bootstrap, {}))) as brokers:
             idle_bytes = broker.rss_bytes()
             create_mirror(brokers, "source", {"bootstrap.servers": self._source.broker.bootstrap, "topics": topic})

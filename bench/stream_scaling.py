@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count
@@ -24,7 +24,7 @@ from bench.applications import PATIENCE_S, running
 from bench.figures import Better, Ceiling, Figure
 from bench.nexmark.events import generate
 from bench.peers.expected import EXPECTED, difference
-from bench.rows import Measured, Scale
+from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
 from bench.stream_peers import INPUTS, committed_results, produce_events, with_closing_event
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -38,12 +38,12 @@ _POLL_S = 0.02
 class TwoProcesses:
     """Its usage is that of the whole machine, because the broker needs the same cores."""
 
-    name = "streams-scaling"
     own_brokers = True
 
-    def __init__(self) -> None:
+    def __init__(self, name: str, queries: Iterable[str]) -> None:
+        self.name = name
         what, peer = "Nexmark with two processes", "one Moldau process"
-        self.rates = {each: Figure(f"{what}: {each}", "events/s", "synced", Better.HIGHER, peer) for each in INPUTS}
+        self.rates = {job: Figure(f"{what}: {job}", "events/s", "synced", Better.HIGHER, peer) for job in queries}
         self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, peer)
         self._stack = ExitStack()
         self._expected: dict[str, pl.DataFrame] = {}
@@ -70,10 +70,10 @@ class TwoProcesses:
             for at in range(PROCESSES):
                 part = with_closing_event(frame.gather_every(PROCESSES, at))
                 produce_events(self._broker.bootstrap, topic, part, partition=at)
-        for query, inputs in INPUTS.items():
+        for query in self.rates:
             make_topic(self._broker.bootstrap, query, 1, {"retention.ms": "-1"})
             self._expected[query] = EXPECTED[query](topics)
-            self._events[query] = sum(topics[topic].height for topic in inputs)
+            self._events[query] = sum(topics[topic].height for topic in INPUTS[query])
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         processes = PROCESSES if side.name == "moldau" else 1
@@ -119,6 +119,11 @@ class TwoProcesses:
         members = admin.describe_consumer_groups([application])[application].result().members
         if sum(bool(member.assignment.topic_partitions) for member in members) != processes:
             raise ClientFailed(f"{application} began before all its processes had joined")
+
+
+def scaling_rows() -> list[Row]:
+    """Return a row with one query for each kind of window, and a longer row with all queries."""
+    return [TwoProcesses("streams-scaling", ("q5", "q8", "q11")), TwoProcesses("streams-scaling-all", INPUTS)]
 
 
 def _watch(
