@@ -76,19 +76,18 @@ _SOCKET_BUFFERS = {"socket.send.buffer.bytes": "-1", "socket.receive.buffer.byte
 class MirrorCatchUp:
     """Copies an uncompressed and a compressed topic in each round. The first round also compares all records.
 
-    `mode` is Moldau's durability. MirrorMaker always copies into the page cache.
+    `mode` is the durability of the copies on both sides.
     """
 
     own_brokers = True
 
     def __init__(self, name: str, mode: str) -> None:
         self.name, self._mode = name, mode
-        against = PEER if mode == "page-cache" else f"{PEER}, not synced"
         self.rates: dict[str, Figure] = {}
         self.cpu: dict[str, Figure] = {}
         for topic in COMPRESSION:
-            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", mode, Better.HIGHER, against)
-            self.cpu[topic] = Figure(f"mirror: target's CPU per GB, {topic}", "s", mode, against=against)
+            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", mode, Better.HIGHER, PEER)
+            self.cpu[topic] = Figure(f"mirror: target's CPU per GB, {topic}", "s", mode, against=PEER)
         self.memory = Figure("mirror: peak memory above idle", "MB", mode)
         self._stack = ExitStack()
         self._checksums: dict[str, list[int]] = {}  # of the source's partitions, by topic
@@ -163,7 +162,7 @@ class MirrorCatchUp:
         self._connectors += 1
         name, target = f"run{self._connectors}", side.broker.bootstrap
         copy = f"{name}.{topic}"
-        side.make_topic(copy, PARTITIONS, "page-cache")
+        side.make_topic(copy, PARTITIONS, self._mode)
         settings = {
             **_CONNECTOR_SETTINGS,
             "topics": topic,
