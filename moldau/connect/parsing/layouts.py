@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from moldau.connect.parsing.logfmt import read_pairs
+from moldau.connect.parsing.excerpts import structlog_event
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.postgresql import query_fields_of_line
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
@@ -34,8 +34,6 @@ _JAVA_TIME = (
     r"(?P<half>[AP]M) "
 )
 JAVA_HEADER = re.compile(re.sub(r"\?P<\w+>", "?:", _JAVA_TIME))  # the first of the two lines of java.util.logging
-# structlog pads the level to 9 characters, and the event to 30.
-_STRUCTLOG = re.compile(r"\[(?=[a-z ]{9}\])(?P<level>[a-z]++) ++\] .{30}(?P<pairs>.*)")
 
 _BY_LETTER = {"V": DEBUG, "D": DEBUG, "I": INFO, "W": WARNING, "E": ERROR, "F": CRITICAL, "A": CRITICAL}
 _NUMBERS = ("pid", "tid", "line")
@@ -110,10 +108,11 @@ _PREFIXES = _compiled(
 def after_time(timestamp: int, text: str) -> ParsedLine:
     """Parse the text after a line's leading timestamp, and extract the fields of any known layout.
 
-    The message is always the whole `text`.
+    The message is always the whole `text`. A new field that repeats a part of it belongs in the module `excerpts`.
     """
-    if text[10:11] == "]" and (event := _STRUCTLOG.match(text)) and (severity := severity_of_level(event["level"])):
-        return ParsedLine(timestamp, severity, text, read_pairs(event["pairs"].partition(" ")[2], is_python=True)[0])
+    if event := structlog_event(text):
+        severity, pairs = event
+        return ParsedLine(timestamp, severity, text, pairs)
     query = query_fields_of_line(text) if ":  " in text else {}
     for layout in _AFTER_TIME:
         if match := layout.match(text):

@@ -234,7 +234,10 @@ class ConnectorConfig:
 
     def make_chain(self, counts: Counter[str] | None = None) -> Chain:
         """Create new instances of the transforms, for one run of a task."""
-        return Chain(registry.build_steps(self.transform_settings), counts)
+        is_log_source = self.is_source and hasattr(self.kind, "value_parser")
+        # Listeners parse JSON events even if no parser is set.
+        parser = self.own.get("parser", "json").strip().lower() if is_log_source else None
+        return Chain(registry.build_steps(self.transform_settings), counts, parser)
 
 
 def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:

@@ -161,6 +161,9 @@ class Transform(_Configured, ABC):
     # Used to mask the original value of a field that an earlier step has changed. Maps a record's id() to field names
     # and their original values.
     earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}
+    # Set while a batch has excerpts of messages. It collects each message in which the transform has only masked the
+    # values of other fields, with the result.
+    masked_messages: dict[str, str] | None = None
     former_names: Mapping[str, str] = {}  # the original name of each parsed field that an earlier step renames
     gets_log_records = False  # whether the current records entered the first step as parsed log lines
 

@@ -26,6 +26,7 @@ from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
 from moldau.connect.transforms.line_decisions import Apply, LineDecisions
 from moldau.connect.transforms.removal.earlier_values import EarlierValues, values_at_risk
+from moldau.connect.transforms.removal.excerpts import ExcerptRemoval
 from moldau.connect.transforms.step import Step
 from moldau.worker.user_code import describe_user_error
 
@@ -65,9 +66,11 @@ class Chain:
 
     In `counts`, transform_records_in = transform_records_out + transform_records_dropped + transform_records_rejected.
     An input that became several records counts once as out, and the extra records count as transform_records_added.
+
+    `parser` is the name of the parser that has produced the records, if the connector is a log source.
     """
 
-    def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None) -> None:
+    def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None, parser: str | None = None) -> None:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
         # A log source uses the name of the file or sender as the record key. If a step masks that name in the record's
@@ -80,6 +83,7 @@ class Chain:
         self._first_batch_s: float | None = None
         # A preview runs one step at a time. This keeps the record's earlier field values between the steps.
         self._stepwise = EarlierValues()
+        self._excerpts = ExcerptRemoval(steps, parser)
         self._line_decisions = LineDecisions()
         self._marked = {step.name: MarkedStep(step) for step in steps}
         # Whether every step can work directly on encoded JSON values.
@@ -155,6 +159,7 @@ class Chain:
         self._announce(_enters_as_log(given))
         if step is self.steps[0]:
             self._stepwise = EarlierValues()
+            self._excerpts.start(records)
         return self._apply([step], records, self._stepwise)
 
     def _announce(self, are_logs: bool) -> None:
@@ -177,7 +182,8 @@ class Chain:
         self.redacted_keys.clear()
         if self._masks_copies and records:  # the first record is enough: a source parses all lines or none
             self._announce(_enters_as_log(Record(records.topic, records.values[0])))
-        while done < len(self.steps):
+        has_excerpts = self._excerpts.applies_to(records.values)
+        while done < len(self.steps) and not has_excerpts:
             records, taken = _reshaped(records, self.steps[done:])
             if taken:
                 done += taken
@@ -211,18 +217,24 @@ class Chain:
     ) -> Transformed:
         """Apply `steps` record by record, and update the counters.
 
-        If the records were split from one overlong line, `long_line` identifies that line.
+        If the records were split from one overlong line, `long_line` identifies that line. Only a preview passes
+        `earlier`, and its records all come from one input.
         """
+        is_preview = earlier is not None
+        if not is_preview:
+            self._excerpts.start(records if steps and steps[0] is self.steps[0] else ())
         given, earlier = len(records), earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         is_marked = has_marks(records)
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
+            self._excerpts.before_step(step)
             apply: Apply = step.transform.apply
             if self.call_user_code is not None and step.is_user_code:
                 apply = partial(self.call_user_code, apply)
             apply = step.with_predicate(apply) if long_line is None else self._for_piece(step, apply, long_line)
             result = _run(step, partial(self._marked[step.name].apply, apply) if is_marked else apply, result)
+            self._excerpts.after_step(step, result.records, [0] * len(result.records) if is_preview else result.origins)
         for step in steps:
             step.transform.earlier_values = {}  # clear it, because id() keys become invalid once records are freed
         out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))

@@ -108,8 +108,15 @@ _MISSING_FIELDS = Setting(
 _PASSES_DELETES = Setting(
     "passes.deletes", bool, False, doc="Whether a filter or your own code passes on all deletes of a captured table."
 )
+_KEEPS_EXCERPTS = Setting(
+    "keeps.excerpts",
+    bool,
+    False,
+    doc="Whether fields that repeat a part of a log's `message`, such as `statement`, stay if the step hides that "
+    "part.",
+)
 STEP_SETTINGS: dict[str, Setting[Any]] = {
-    setting.name: setting for setting in (_TYPE, _PREDICATE, _NEGATE, _MISSING_FIELDS, _PASSES_DELETES)
+    setting.name: setting for setting in (_TYPE, _PREDICATE, _NEGATE, _MISSING_FIELDS, _PASSES_DELETES, _KEEPS_EXCERPTS)
 }
 
 
@@ -222,7 +229,16 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
     selector = predicates.get(predicate)
     fields = [*transform.named_fields, *(selector.named_fields if selector and not transform.on_key else ())]
     missing = MissingFields(name, fields, most_records)
-    return Step(name, type_name, transform, selector, negate, missing, _parsed(_PASSES_DELETES, own))
+    return Step(
+        name,
+        type_name,
+        transform,
+        selector,
+        negate,
+        missing,
+        _parsed(_PASSES_DELETES, own),
+        _parsed(_KEEPS_EXCERPTS, own),
+    )
 
 
 def _parsed(setting: Setting[T], own: Mapping[str, str]) -> Any:

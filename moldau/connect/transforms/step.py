@@ -20,6 +20,7 @@ class Step(NamedTuple):
     negate: bool = False
     missing_fields: MissingFields | None = None
     passes_deletes: bool = False  # set by `passes.deletes`
+    keeps_excerpts: bool = False  # set by `keeps.excerpts`
 
     @property
     def is_user_code(self) -> bool:

@@ -239,6 +239,10 @@ class FieldRemoval:
             if (clean := others.in_value(name, kept[name])) is not kept[name]:
                 after = after | {name: clean}
                 copies.masked += others.masked
+        if (masked_messages := self._transform.masked_messages) is not None:
+            line_field = self._transform.line_field(kept)
+            if type(message := kept.get(line_field)) is str and after.get(line_field) not in (None, self._replacement):
+                masked_messages[message] = after[line_field]
         if copies.masked and self._warns_of_copies:
             self._warn_of_changed_fields(kept, after)
         if record.headers:

@@ -1,0 +1,238 @@
+"""Removes a log record's excerpts when a transform hides the text that they were read from.
+
+An excerpt is a field that repeats a part of `message`; see `parsing.excerpts`. It stays only while the rest of the
+record still shows its text, or if a step names it. The rule is checked on each step's results, so it holds for every
+transform, including users' code.
+
+An excerpt is recognized by the identity of its value. It is therefore found after a step has nested or flattened the
+record, and is not confused with an equal field that a step has set itself.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.encoded_records import JsonValues
+from moldau.connect.parsing.excerpts import JSON_HINTS, excerpts_of
+from moldau.connect.records import Texts
+from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.removal.copies import MASK
+from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.connect.transforms.step import Step
+from moldau.core.base.log_limiter import LogLimiter
+
+logger = logging.getLogger(__name__)
+
+Path = tuple[Any, ...]
+
+
+class _Excerpt(NamedTuple):
+    """A field that was read from `message`, where its value follows the text `label`."""
+
+    name: str
+    label: str
+    message: str
+    is_named: bool
+    value: Any = None
+
+    def is_shown_in(self, text: str) -> bool:
+        """Return whether a text contains the whole message, or the label and the value in any kind of quotes."""
+        if self.message in text:
+            return True
+        value = self.value
+        spellings = (str(value), f"'{value}", f'"{value}', repr(value), json.dumps(value, ensure_ascii=False))
+        return any(self.label + spelling in text for spelling in spellings)
+
+
+class _Tracked:
+    """Holds the excerpts of one input record."""
+
+    def __init__(self) -> None:
+        self.by_id: dict[int, _Excerpt] = {}
+        self.by_path: dict[Path, _Excerpt] = {}  # where they were after the previous step
+
+    def add(self, excerpt: _Excerpt, fields: dict[str, Any], path: Path) -> None:
+        """Track the field at `path`, which is an item of `fields`."""
+        value = fields[path[-1]] = _distinct(fields[path[-1]])
+        self.by_id[id(value)] = self.by_path[path] = excerpt._replace(value=value)
+
+    def find(self, name: object, value: Any) -> _Excerpt | None:
+        """Return the excerpt that a field holds. A value that a step has given a name of its own is not an excerpt."""
+        if type(value) is str and not value:  # All empty texts are the same object.
+            return next((known for path, known in self.by_path.items() if path[-1] == name and known.value == ""), None)
+        excerpt = self.by_id.get(id(value))
+        return excerpt if excerpt and str(name).rstrip("_").lower().endswith(excerpt.name) else None
+
+
+class ExcerptRemoval:
+    """Follows the excerpts of a batch through a chain's steps, and removes those whose text a step has hidden.
+
+    `parser` is the name of the source's parser, or None if the connector is not a log source.
+    """
+
+    def __init__(self, steps: Sequence[Step], parser: str | None) -> None:
+        self._parser = None if all(map(_keeps_message, steps)) else parser
+        readers = [reader for step in steps for reader in (step.transform, step.predicate) if reader is not None]
+        self._named = {field.name for reader in readers for field in reader.named_fields}
+        self._by_origin: dict[int, _Tracked] = {}
+        self._fitter = SchemaFitter()
+        self._warnings = LogLimiter(logger)
+
+    def applies_to(self, values: Sequence[Any]) -> bool:
+        """Return whether any of a source's values has excerpts. Such a batch must be transformed record by record."""
+        if self._parser is None or isinstance(values, Texts):
+            return False
+        if isinstance(values, JsonValues):
+            if not any(map(b"".join(values.utf8).__contains__, JSON_HINTS)):
+                return False
+            values = list(map(_decoded, values))
+        return any(type(value) is dict and excerpts_of(value, value.get("message"), self._parser) for value in values)
+
+    def start(self, records: Sequence[Record]) -> None:
+        """Forget the previous batch, and find the excerpts that the source's parser has added to these records."""
+        self._by_origin.clear()
+        if self._parser is None:
+            return
+        for origin, record in enumerate(records):
+            if type(fields := _decoded(record.value)) is dict:
+                self._track(origin, fields, fields.get("message"), self._parser, ())
+                if origin in self._by_origin:
+                    record.value = fields
+
+    def before_step(self, step: Step) -> None:
+        """Ask a step for the messages in which it masks other fields' values. Such a message counts as kept."""
+        step.transform.masked_messages = {} if self._by_origin else None
+
+    def after_step(self, step: Step, records: Sequence[Record], origins: Sequence[int]) -> None:
+        """Remove the excerpts whose text a step has hidden. `origins` has the index of each record's input."""
+        if step.transform.parses and not step.is_user_code:
+            for record, origin in zip(records, origins, strict=True):
+                self._after_parse(step, record, origin)
+        if not self._by_origin or (step.transform.filters and not step.is_user_code):
+            return
+        paths: dict[int, dict[Path, _Excerpt]] = {}
+        for record, origin in zip(records, origins, strict=True):
+            if tracked := self._by_origin.get(origin):
+                paths.setdefault(origin, {}).update(self._remove_hidden(step, record, tracked))
+        for origin, by_path in paths.items():
+            self._by_origin[origin].by_path = by_path
+        step.transform.masked_messages = None
+
+    def _track(self, origin: int, fields: dict[str, Any], message: Any, parser: str, parent: Path) -> None:
+        """Track the excerpts of a message among `fields`, which are at the path `parent` of a record's value."""
+        for name, label in excerpts_of(fields, message, parser).items():
+            path = (*parent, name)
+            excerpt = _Excerpt(name.rstrip("_").lower(), label, message, ".".join(path) in self._named)
+            self._by_origin.setdefault(origin, _Tracked()).add(excerpt, fields, path)
+
+    def _after_parse(self, step: Step, record: Record, origin: int) -> None:
+        """Track the excerpts that `Parse` has added, and give its fields the names that excerpts had taken."""
+        fields, settings = record.value, step.transform.settings
+        parent: Path = ()
+        if (target := settings["target.field"]) is not None and type(fields) is dict:
+            fields, parent = fields.get(target), (target,)
+        if type(fields) is not dict:
+            return
+        if not parent and (tracked := self._by_origin.get(origin)):
+            for name, value in list(fields.items()):
+                spare = f"{name}_"
+                if (excerpt := tracked.find(name, value)) and spare in fields and (spare,) not in tracked.by_path:
+                    fields[name] = fields[spare]
+                    tracked.add(excerpt._replace(is_named=spare in self._named), fields, (spare,))
+                    self._fit_schema(record)
+        for name in ("message", "message_"):
+            self._track(origin, fields, fields.get(name), settings["parser"], parent)
+
+    def _remove_hidden(self, step: Step, record: Record, tracked: _Tracked) -> dict[Path, _Excerpt]:
+        """Remove the excerpts that the rest of a record no longer shows, and return the others by path."""
+        transform = step.transform
+        new_names = [new for _, new in transform.old_and_new_names]
+        excerpts: dict[Path, _Excerpt] = {}
+        texts = [header.decode(errors="replace") for _, header in record.headers or () if type(header) is bytes]
+        for path, fields in _leaves(record.value, ()):
+            name, value = path[-1], fields[path[-1]]
+            if type(value) is str and path in tracked.by_path and id(value) not in tracked.by_id:
+                # A partly masked excerpt is still an excerpt.
+                is_masked = transform.removes_data or MASK in value
+                if is_masked and name not in new_names:
+                    tracked.add(tracked.by_path[path], fields, path)
+            if excerpt := tracked.find(name, fields[name]):
+                if transform.masked_messages and (message := transform.masked_messages.get(excerpt.message)):
+                    excerpt = tracked.by_id[id(excerpt.value)] = excerpt._replace(message=message)
+                excerpts[path] = excerpt
+            elif type(value) is str:
+                texts.append(value)
+        rest = "\n".join(texts)
+        hidden = {path for path, excerpt in excerpts.items() if not (excerpt.is_named or excerpt.is_shown_in(rest))}
+        if step.keeps_excerpts:
+            for path in hidden:
+                tracked.by_id[id(excerpts[path].value)] = excerpts[path] = excerpts[path]._replace(is_named=True)
+        elif hidden:
+            record.value = _without(record.value, hidden, ())
+            self._fit_schema(record)
+            transform.counts["excerpts_removed"] += len(hidden)
+            self._warn(step)
+            return {path: excerpt for path, excerpt in excerpts.items() if path not in hidden}
+        return excerpts
+
+    def _fit_schema(self, record: Record) -> None:
+        if record.value_schema is not None:
+            record.value_schema = self._fitter.fit(record.value_schema, record.value)
+
+    def _warn(self, step: Step) -> None:
+        if step.name not in self._warnings.logged:
+            self._warnings.warn(
+                "The transform %s hides text of `message`, so the fields that were parsed from that text are removed "
+                "too, and counted as excerpts_removed. To keep them, set transforms.%s.keeps.excerpts=true.",
+                step.name,
+                step.name,
+                key=step.name,
+            )
+
+
+def _keeps_message(step: Step) -> bool:
+    """Return whether a step only filters records or sets other fields. Chains of such steps need no tracking."""
+    transform = step.transform
+    written = {*transform.added_fields, *transform.constant_fields}
+    return not step.is_user_code and (transform.filters or (bool(written) and "message" not in written))
+
+
+def _decoded(value: Any) -> Any:
+    """Decode raw JSON. Invalid JSON is returned unchanged, for the steps to report."""
+    if type(value) is msgspec.Raw:
+        with suppress(ValueError, RecursionError, msgspec.DecodeError):
+            return parsed(value)
+    return value
+
+
+def _distinct(value: Any) -> Any:
+    """Return an equal text or float that is a new object. Python shares one object among equal short texts."""
+    if type(value) is str:
+        return "".join((value, ""))
+    return value * 1.0 if type(value) is float else value
+
+
+def _leaves(value: Any, parent: Path) -> Iterator[tuple[Path, Any]]:
+    """Yield the path of each scalar in nested dicts and lists, with the container that holds it."""
+    if isinstance(value, dict | list):
+        for name, item in value.items() if isinstance(value, dict) else enumerate(value):
+            if isinstance(item, (dict, list)):
+                yield from _leaves(item, (*parent, name))
+            else:
+                yield (*parent, name), value
+
+
+def _without(value: Any, paths: Collection[Path], parent: Path) -> Any:
+    """Return a copy of nested dicts and lists without the fields at `paths`."""
+    if isinstance(value, list):
+        return [_without(item, paths, (*parent, index)) for index, item in enumerate(value)]
+    if not isinstance(value, dict):
+        return value
+    return {name: _without(item, paths, path) for name, item in value.items() if (path := (*parent, name)) not in paths}
