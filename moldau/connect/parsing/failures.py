@@ -1,7 +1,10 @@
 """Increases a log record's severity to `error` if the record shows a failure.
 
-A crash or an HTTP status from 500 to 599 counts as a failure at any log level. A Python traceback from a program that
-did not crash counts only if the level is `info` or missing. Any other exception counts only if the level is missing.
+A status from 500 to 599 counts as a failure at any log level, but only in the record of an HTTP request.
+
+Apart from that, a line's own level is its severity. Stack traces count only in text that has no level of its own, such
+as the lines that were joined to a log line. There, a crash always counts. A Python traceback from a program that did
+not crash counts if the record's severity is `info` or missing. Any other exception counts only if it is missing.
 
 The patterns for whole lines begin with a line feed, because searching for a literal is much faster than searching for
 `^`.
@@ -35,27 +38,52 @@ _FIND_BY_SEVERITY = {PLAIN: _FIND_ANY_TRACE, INFO: _FIND_TRACEBACK}
 _FAILED_REQUEST = re.compile(r' HTTP/[\d.]{1,3}" 5\d\d\b')
 _FAILED_RAILS_REQUEST = re.compile(r"Completed 5\d\d (?:[A-Z][A-Za-z]++ ){1,4}in [\d.]++ms")
 
-_STATUS_FIELDS = frozenset((
-    "status", "status_code", "statusCode", "StatusCode", "http_status", "http.status", "http.status_code",
-    "http.response.status_code", "response", "response_code", "response.status", "res.statusCode",
+_HTTP_STATUS_FIELDS = frozenset((
+    "http_status", "http.status", "http.status_code", "http.response.status_code", "res.statusCode",
     "httpRequest.status", "DownstreamStatus",
 ))  # fmt: skip
+_STATUS_FIELDS = _HTTP_STATUS_FIELDS | {
+    "status", "status_code", "statusCode", "StatusCode", "response", "response_code", "response.status",
+}  # fmt: skip
+_TARGET_FIELDS = (
+    "path", "uri", "url", "route", "endpoint", "request", "request_path", "request_uri", "request_url", "RequestPath",
+    "request.path", "request.uri", "request.url", "req.url", "http.path", "http.url", "url.path",
+)  # fmt: skip
+_TARGET = re.compile("/|https?://")
+_METHOD = "(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS|CONNECT)"
+_METHOD_OR_REQUEST = re.compile(rf"""^{_METHOD}$|\b{_METHOD} ++["']?(?:{_TARGET.pattern})""")
+# A syslog priority is not a line's own level: systemd gives all output of a program the same priority.
+_PRIORITY_FIELDS = frozenset(("facility", "PRIORITY"))
 _FAILURE_FIELDS = _STATUS_FIELDS | {"exception", "exc_info", "stack", "stack_trace", "exception.stacktrace"}
 _SERVER_ERRORS = frozenset(form(status) for status in range(500, 600) for form in (int, str))
 
 
-def raised_by_failure(severity: str, message: str, fields: Mapping[str, Any]) -> str:
-    """Return a record's severity, raised to at least `error` if its message or fields show a failure."""
+def raised_by_failure(severity: str, message: str, fields: Mapping[str, Any], joined: str | None = None) -> str:
+    """Return a record's severity, raised to at least `error` if its message or fields show a failure.
+
+    If the record's first line has its own level, pass the further lines as `joined`.
+    """
     if severity in (ERROR, CRITICAL):
         return severity
     for name in _FAILURE_FIELDS.intersection(fields):
         value = fields[name]
         if name in _STATUS_FIELDS:
-            if type(value) in (int, str) and value in _SERVER_ERRORS:
+            if type(value) in (int, str) and value in _SERVER_ERRORS and _is_request(message, fields):
                 return ERROR
         elif severity == PLAIN and type(value) is str and shows_failure(value, severity):
             return ERROR
-    return ERROR if shows_failure(message, severity) else severity
+    if joined is None or not _PRIORITY_FIELDS.isdisjoint(fields):
+        return ERROR if shows_failure(message, severity) else severity
+    return ERROR if _shows_failed_request(message) or (joined and shows_failure(joined, severity)) else severity
+
+
+def _is_request(message: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether a record has the method, the target or an HTTP-specific status field of a request."""
+    return (
+        not _HTTP_STATUS_FIELDS.isdisjoint(fields)
+        or any(type(target) is str and _TARGET.match(target) for target in map(fields.get, _TARGET_FIELDS))
+        or any(type(text) is str and _METHOD_OR_REQUEST.search(text) for text in (message, *fields.values()))
+    )
 
 
 def shows_failure(text: str, severity: str) -> bool:
@@ -63,9 +91,16 @@ def shows_failure(text: str, severity: str) -> bool:
     if "\x1b" in text:
         text = without_colours(text)
     find = _FIND_BY_SEVERITY.get(severity, _FIND_CRASH)
+    return find(f"\n{text}") is not None or _shows_failed_request(text)
+
+
+def _shows_failed_request(text: str) -> bool:
+    """Return whether a text has a web server's line about a request with a status from 500 to 599."""
+    if "\x1b" in text:
+        text = without_colours(text)
     if "Completed 5" in text and _FAILED_RAILS_REQUEST.search(text):
         return True
-    return find(f"\n{text}") is not None or ('"' in text and _FAILED_REQUEST.search(text) is not None)
+    return '"' in text and _FAILED_REQUEST.search(text) is not None
 
 
 def severity_of_text(text: str) -> str:

@@ -22,6 +22,7 @@ class ParsedLine(NamedTuple):
     message: str
     fields: dict[str, Any]
     is_severity_final: bool = False  # whether the severity comes from the field that `parser.level.field` names
+    joined: str = ""  # the lines after the first one, in a multiline record
 
 
 LineParser = Callable[[str], ParsedLine | None]  # returns None if the line has another format
@@ -55,7 +56,7 @@ def value_of(
     A parsed field gets the suffix "_" if its name is taken. `time_ms` and `severity` come from the line's envelope,
     such as a syslog header, and apply only if the line has none. Without any time, `read_ms` is used.
     """
-    timestamp, stated, message, fields, is_severity_final = parsed
+    timestamp, stated, message, fields, is_severity_final, joined = parsed
     if not (COMMON.isdisjoint(fields) and fields.keys().isdisjoint(own)):
         fields = renamed(fields, COMMON.union(own))
     value = {
@@ -66,7 +67,7 @@ def value_of(
         **fields,
     }
     if not is_severity_final:
-        value["severity"] = raised_by_failure(value["severity"], message, value)
+        value["severity"] = raised_by_failure(value["severity"], message, value, joined if stated else None)
     if timestamp is None and time_ms is None:
         value["timestamp"], value["timestamp_missing"] = read_ms, True
     return value

@@ -73,12 +73,13 @@ class ValueParser:
         if self._parse is None:
             return ParsedLine(None, None, text, {})
         first, line_feed, more = text.partition("\n")
+        joined = more
         if line_feed and self._takes_record(first):
             first, more = text, ""
         try:
             parsed = self._parse(first)
             if more and parsed is not None:
-                return parsed._replace(message=f"{parsed.message}\n{more}", is_severity_final=False)
+                return parsed._replace(message=f"{parsed.message}\n{more}", is_severity_final=False, joined=joined)
             if more and self._spans_lines:
                 parsed = self._parse(text)
         except PatternTimeout as error:
@@ -87,7 +88,8 @@ class ValueParser:
             self._warnings.warn("A line is not parsed: %s. Further cases are counted in pattern_timeouts.", error)
         if parsed is None:
             self._counts["unparsed_lines"] += 1
-        return parsed
+            return None
+        return parsed._replace(joined=joined) if joined else parsed
 
     def value(
         self, text: str, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None

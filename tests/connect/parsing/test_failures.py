@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from datetime import UTC
 
@@ -37,9 +38,18 @@ TEXTS = [
     ('INFO:     127.0.0.1:53498 - "GET / HTTP/1.1" 200 500', "info"),
 ]
 PARSED = [
-    ('{"status":500}', "error"),
+    ('{"status":500}', "plain"),
+    ('{"status":500,"request":"GET / HTTP/1.1"}', "error"),
+    ('{"level":"debug","msg":"parcel scanned","method":"truck","route":"north","status":510}', "debug"),
+    ('level=info msg="POST /pay" status=503', "error"),
+    ("level=info path=/pay status=503", "error"),
+    ('level=warn msg="panic: recovered"', "warning"),
+    ("DEBUG:pool:Exception in thread 3 was handled", "debug"),
+    (json.dumps({"level": "info", "msg": f"retrying\n{UNCAUGHT}"}), "info"),
+    ("<14>Nov 24 14:49:01 web shop: panic: no stock", "error"),
+    (f'Nov 24, 2026 2:49:01 PM a.Cart pay\nINFO: paid\nException in thread "main" {JAVA}', "error"),
     ('{"level":30,"res":{"statusCode":503},"msg":"done"}', "error"),
-    ("level=info status=599", "error"),
+    ("level=info method=GET status=599", "error"),
     ("level=fatal status=500", "critical"),
     ('{"status":5000,"size":500,"response":[500]}', "plain"),
     (f"event='failed' exception={CAUGHT!r}", "error"),
@@ -64,7 +74,7 @@ def test_a_filter_for_errors_keeps_failures_that_are_only_text() -> None:
 
 
 def test_a_declared_level_field_decides_for_its_line_but_hides_no_crash() -> None:
-    parser, line = parser_of({"parser": "json", "parser.level.field": "l"}), '{"l":"info","status":500}'
+    parser, line = parser_of({"parser": "json", "parser.level.field": "l"}), '{"l":"info","http_status":500}'
     assert [value["severity"] for value in parser.values([line, f"{line}\n{UNCAUGHT}"], {}, NOW)] == ["info", "error"]
 
 

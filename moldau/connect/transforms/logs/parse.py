@@ -97,7 +97,8 @@ def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> d
     if severity != PLAIN or "severity" not in merged:
         merged["severity"] = severity
     if not line.is_severity_final and merged["severity"] in SEVERITIES:
-        merged["severity"] = raised_by_failure(merged["severity"], line.message, value | fields)
+        joined = line.joined if line.severity else None
+        merged["severity"] = raised_by_failure(merged["severity"], line.message, value | fields, joined)
     if field == "message":
         merged["message"] = text if LAST_MARK in value else line.message
     elif line.message != text:
