@@ -5,6 +5,7 @@ The decisions are stored in the view's `Lineage`, which describes what the view 
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -21,6 +22,8 @@ from moldau.eventstore.projections.inputs import Input
 from moldau.eventstore.projections.lineage import DROPPED, UNKNOWN, Lineage, Source
 from moldau.eventstore.projections.parked_rows import ParkedRows
 from moldau.eventstore.records import Recorded
+
+log = logging.getLogger("moldau.eventstore")
 
 
 @dataclass
@@ -103,12 +106,8 @@ class Intake:
                 f"events. Add a handler with `on(Deleted)` that removes them, or {HOW_TO_REBUILD}"
             )
 
-    def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
-        """Check that a view's new version does not drop event types.
-
-        Raise StoreError if the new version skips a type that the live version has applied.
-
-        Types that are listed in `skips` are allowed.
+    def warn_of_skipped_types(self, live: Lineage, built: Lineage | None) -> None:
+        """Warn if a view's new version skips a type that the live version has applied, and that `skips` does not list.
 
         `live` and `built` record which types the live and the new version have applied. `built` is None for a rebuild
         in place, where this check runs before any event is read.
@@ -119,7 +118,7 @@ class Intake:
                 if built is None:
                     is_lost = not self.inputs[topic_id].may_handle(name)
                 else:
-                    # Not every skipped event is an error. An upcaster may drop events on purpose, or split off a new
+                    # Not every skipped event is a mistake. An upcaster may drop events on purpose, or split off a new
                     # type that needs no handler.
                     new = built.sources[topic_id]
                     skipped = {decoded for decoded, offsets in new.skipped.get(name, {}).items() if offsets}
@@ -127,10 +126,13 @@ class Intake:
                 if is_lost and name not in (*self.skips, DELETED_TYPE, FORGOTTEN_TYPE):
                     lost.add(name)
         if lost:
-            raise StoreError(
-                f"the new version of the view {self.view} cannot go live: it skips the types {sorted(lost)}, but the "
-                "live version has applied them. Add their handlers, or an upcaster for a renamed type. If the view "
-                f"no longer needs them, pass skips={sorted({*self.skips, *lost})} to its Projection"
+            log.warning(
+                "the new version of the view %s skips the types %s, which the previous version has applied. If the "
+                "view needs them, add their handlers, or an upcaster for a renamed type, and raise its version again. "
+                "Otherwise, pass skips=%s to its Projection to turn this warning off",
+                self.view,
+                sorted(lost),
+                sorted({*self.skips, *lost}),
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:

@@ -49,7 +49,7 @@ class Projection:
             version is then built beside the live one, and replaces it when it has caught up. An edit without
             a higher version is reported in the log and the status.
         skips: The stored names of event types that the previous version has applied, and that this one may skip.
-            A version does not go live if it skips a previously applied type that is not listed here.
+            A version that skips any other previously applied type goes live with a warning.
         max_parked: How many events may be parked (set aside) before the run ends. If a handler fails, its event
             and the later events of that stream are parked, and other streams continue. 0 disables parking.
         max_pipelined: Has no effect. It is accepted for programs of version 0.4.
@@ -209,7 +209,7 @@ class Projection:
         if not stores or len(inputs) < len(stores):
             raise ValueError(f"projection {self.name}: pass at least one store, and each topic only once")
         intake = Intake(self.name, inputs, self._parked_rows(), self.max_parked, self.skips)
-        view = ViewDatabase(self.name, self.tables, apply, database, self.version, intake.require_live_types)
+        view = ViewDatabase(self.name, self.tables, apply, database, self.version, intake.warn_of_skipped_types)
         async with bridge_for(view.database, self.name) as bridge:
             self._warn_of_unused_handlers([kind for input in intake.inputs.values() for kind in input.codec.names])
             await ProjectionRunner(

@@ -55,7 +55,7 @@ class ViewDatabase:
     in memory.
 
     `check_upgrade` is called with the lineage of the live version and, if it exists, the lineage of the new version. It
-    may raise to prevent an upgrade.
+    runs just before the live version is replaced.
     """
 
     def __init__(
@@ -167,7 +167,7 @@ class ViewDatabase:
             if live.topic == EXTENDED and (theirs := LineageRow(self._name, live.version).read(connection)):
                 ahead = {topic_id: source.position for topic_id, source in theirs.sources.items()}
             lineage, checkpoint = self._change(connection, catch_up(ahead))
-            self._require_replaceable(connection, live.version, lineage)
+            self._compare_with_live(connection, live.version, lineage)
             self._version.replace(connection, live.version)
             connection.execute(self._update.values(self._columns(checkpoint)))
             if self.stores_lineage:
@@ -230,7 +230,7 @@ class ViewDatabase:
             live = self._locked_live(connection, is_mine=False)
             self._version.require_allowed(connection, live.version, revert=revert)
             if rebuild and not self._version.can_build(connection):
-                self._require_replaceable(connection, live.version, None)
+                self._compare_with_live(connection, live.version, None)
                 return False
             if not rebuild and (checkpoint := self._version.build_checkpoint(connection)) is not None:
                 self._resume(connection, checkpoint, unread)
@@ -240,7 +240,7 @@ class ViewDatabase:
         self.building = True
         return True
 
-    def _require_replaceable(self, connection: Connection, live: int, built: Lineage | None) -> None:
+    def _compare_with_live(self, connection: Connection, live: int, built: Lineage | None) -> None:
         """Run the `check_upgrade` hook before this version replaces a lower one."""
         # Do not check a revert, because an older version is expected to skip newer event types.
         is_checked = self.stores_lineage and live < self._version.number

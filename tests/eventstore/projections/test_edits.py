@@ -1,4 +1,4 @@
-"""A view notices edits of its code, and a new version keeps the types of the old one."""
+"""A view notices edits of its code, and a new version that skips a type of the old one."""
 
 import json
 
@@ -153,30 +153,28 @@ async def test_a_new_table_restarts_a_build(database):
 
 
 @pytest.mark.parametrize("in_place", [False, True])
-@pytest.mark.parametrize(("skips", "rows"), [((), [1, 2]), (["sent"], [2])])
+@pytest.mark.parametrize("remedy", [None, "skips", "upcaster"])
 @in_loop
-async def test_a_version_that_skips_an_applied_type_needs_an_upcaster_or_consent(
-    database, monkeypatch, in_place, skips, rows
+async def test_a_version_that_skips_an_applied_type_goes_live_with_a_warning(
+    database, monkeypatch, caplog, in_place, remedy
 ):
     monkeypatch.setattr(Version, "can_build", lambda *_: not in_place)
     async with shop(log := MemoryLog()) as store:
         await store.append("a", [Sent(1), Paid(2), Noted(3)])
         await projected(journal(Paid, Sent), store, database)
-        async with shop(log, Paid) as renamed:
-            with pytest.raises(StoreError, match=r"skips=\['sent'\]"):
-                await projected(journal(Paid, version=2), renamed, database, rebuild=in_place)
-        assert await projected(journal(Paid, Sent), store, database) == [1, 2]
-    async with shop(log, Paid, **({} if skips else {"sent": lambda fields: Paid(**fields)})) as fixed:
-        assert await projected(journal(Paid, version=2, skips=skips), fixed, database, rebuild=in_place) == rows
+    upcasters = {"sent": lambda fields: Paid(**fields)} if remedy == "upcaster" else {}
+    view = journal(Paid, version=2, skips=["sent"] if remedy == "skips" else [])
+    async with shop(log, Paid, **upcasters) as store:
+        assert await projected(view, store, database, rebuild=in_place) == ([1, 2] if upcasters else [2])
+    assert caplog.text.count("skips=['sent']") == (0 if remedy else 1)
 
 
+@pytest.mark.parametrize(("events", "warns"), [([], False), ([Noted(1)], True)])
 @in_loop
-async def test_an_upcaster_may_drop_a_type_but_not_hide_a_missing_handler(database):
+async def test_an_upcaster_may_drop_a_type_but_not_hide_a_missing_handler(database, caplog, events, warns):
     async with shop(log := MemoryLog()) as store:
         await store.append("a", [Sent(1), Paid(2)])
         await projected(journal(Paid, Sent), store, database)
-    async with shop(log, Paid, Noted, sent=lambda fields: Noted(**fields)) as store:
-        with pytest.raises(StoreError, match="skips the types"):
-            await projected(journal(Paid, version=2), store, database)
-    async with shop(log, Paid, sent=lambda fields: []) as store:
-        assert await projected(journal(Paid, version=3), store, database) == [2]
+    async with shop(log, Paid, Noted, sent=lambda fields: events) as store:
+        assert await projected(journal(Paid, version=2), store, database) == [2]
+    assert ("skips the types" in caplog.text) == warns
