@@ -22,6 +22,8 @@ class PostgreSQLAddress:
     """The address of a PostgreSQL database, as libpq parameters such as `host` and `sslmode`."""
 
     parameters: Mapping[str, str] = field(repr=False)
+    without_schema: PostgreSQLAddress | None = None  # the address without `currentSchema`, if the URL has it
+    has_later_options: bool = False  # whether `options` comes after `currentSchema`
 
 
 @dataclass(frozen=True)
@@ -174,7 +176,16 @@ def _postgresql(
         if name not in _LIBPQ.split():
             raise ValueError(f"PostgreSQL's client library has no parameter {name}")
         parameters[name] = value
-    return PostgreSQLAddress(_with_login(parameters, login))
+    parameters = _with_login(parameters, login)
+    if "currentSchema" not in asked:
+        return PostgreSQLAddress(parameters)
+    names = list(asked)
+    others = {name: value for name, value in asked.items() if name != "currentSchema"}
+    return PostgreSQLAddress(
+        parameters,
+        without_schema=_postgresql(place, others, login, jdbc=jdbc),
+        has_later_options="options" in names[names.index("currentSchema") :],
+    )
 
 
 def _place(place: str, port: str) -> dict[str, str]:

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from datetime import tzinfo
 from functools import cached_property
 
-from moldau.connect.connector import Connector
 from moldau.connect.settings import Secret, Setting, checking, declared
 from moldau.connect.sql.address import Address, parse_address
+from moldau.connect.sql.current_schema import CurrentSchemaSettings
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
 from moldau.connect.time_zones import parse_zone
@@ -22,7 +22,7 @@ _GENERIC = "GenericDatabaseDialect"
 _DIALECTS = ("Db2", "MySql", "Oracle", "PostgreSql", "SapHana", "SqlServer", "Sqlite", "Sybase", "Vertica")
 
 
-class JdbcSettings(Connector):
+class JdbcSettings(CurrentSchemaSettings):
     """The settings for reaching a database. Undeclared `connection.*` settings are driver properties."""
 
     url = Setting("connection.url", str, doc="The database: a JDBC URL such as jdbc:mysql://HOST/DB, or SQLAlchemy's.")
@@ -52,7 +52,7 @@ class JdbcSettings(Connector):
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         extra = [key for key in settings.keys() - declared(type(self)).keys() if key.startswith(_PROPERTY)]
-        self._properties = {key.removeprefix(_PROPERTY): settings[key] for key in extra}
+        self._properties = {key.removeprefix(_PROPERTY): settings[key] for key in sorted(extra)}
         self.interrupted = threading.Event()  # `interrupt` sets it, to end a wait between attempts
         super().__init__(name, {key: value for key, value in settings.items() if key not in extra})
         _ = self.zone  # Parse the zone now, so that an invalid name raises BadSettings.
@@ -66,13 +66,13 @@ class JdbcSettings(Connector):
         """Return the database's address. Raise ValueError if the connection settings are invalid."""
         return parse_address(self.url, self.user, self.password, self._properties, generic=self.dialect == _GENERIC)
 
-    def open_database(self, *, writes: bool) -> Database:
+    def open_database(self, address: Address, *, writes: bool) -> Database:
         """Connect to the database, with retries. Raise ConnectionError if the last attempt fails."""
         for _ in range(self.attempts - 1):
             try:
-                return connect(self.address(), writes=writes, once=self.once)
+                return connect(address, writes=writes, once=self.once)
             except ConnectionError as error:
                 logger.warning("%s: %s; trying again in %d ms", self.name, error, self.backoff_ms)
                 if self.interrupted.wait(self.backoff_ms / 1000):
                     raise
-        return connect(self.address(), writes=writes, once=self.once)
+        return connect(address, writes=writes, once=self.once)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
-from moldau.connect.sql.address import GenericAddress, PostgreSQLAddress, SQLiteAddress, parse_address
+from moldau.connect.sql.address import GenericAddress, PostgreSQLAddress, SQLiteAddress
 from moldau.connect.sql.drivers import connect
 from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.sink.debezium import DebeziumSqlSink
@@ -31,7 +31,7 @@ def open_source(source: CaptureSource) -> SourceDatabase:
 
 def open_target(sink: SqlSink | DebeziumSqlSink) -> TargetDatabase:
     """Open a SQL sink's database for reading. Raise ConfigError or ConnectionError if that fails."""
-    address = sink.address() if isinstance(sink, SqlSink) else parse_address(sink.url, sink.user, sink.password)
+    address = sink.target_address()
     if isinstance(address, GenericAddress):
         raise ConfigError("the sink's database must be PostgreSQL, MySQL, MariaDB or SQLite, with its jdbc: URL")
     if isinstance(address, SQLiteAddress):

@@ -29,11 +29,13 @@ from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.settings import Setting
+from moldau.connect.sql.address import Address
+from moldau.connect.sql.current_schema import CurrentSchemaSettings
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
 from moldau.connect.sql.sink.advice import is_lock_timeout
 from moldau.connect.sql.sink.batch_writer import BatchWriter
 from moldau.connect.sql.sink.envelopes import may_be_events
-from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
+from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable, has_state
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
 from moldau.connect.sql.sink.snapshots.table_writers import is_copy
@@ -79,7 +81,7 @@ class _Refitted(Exception):
     """Raised to retry a rejected batch after its log records were adjusted to fit their tables."""
 
 
-class BaseSqlSink(FingerprintingSink):
+class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     """A sink that writes records to SQL tables. Subclasses translate their settings to `SinkOptions`."""
 
     insert_mode = Setting(
@@ -181,8 +183,16 @@ class BaseSqlSink(FingerprintingSink):
         """Translate the connector's settings to options. The result is not validated."""
 
     @abstractmethod
-    def _open_database(self) -> Database:
+    def _open_database(self, address: Address) -> Database:
         """Connect to the target database, or raise ConnectionError."""
+
+    def target_address(self) -> Address:
+        """Return the address that the sink writes to. This may query the database, and raise ConnectionError."""
+
+        def began_without_schema(with_schema: Database, without_schema: Database) -> bool:
+            return not has_state(with_schema, self.name) and has_state(without_schema, self.name)
+
+        return self.choose_address(self._open_database, began_without_schema)
 
     def _option_problems(self, options: SinkOptions) -> dict[str, str]:
         """Validate the options, and return the problems by setting name."""
@@ -223,7 +233,7 @@ class BaseSqlSink(FingerprintingSink):
             shares_tables=self.shares_tables,
             snapshot_wait_records=self.snapshot_wait_records,
         )
-        self._database = self._open_database()
+        self._database = self._open_database(self.target_address())
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format
         # Without a primary key or settings that change fields, each record value can be written directly as a row.
@@ -231,6 +241,9 @@ class BaseSqlSink(FingerprintingSink):
         self._offsets = SinkOffsetsTable(self._database, self.name)
         options = self._options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
+        if self.offsets_decide_schema:
+            # This row outlasts a reset of the offsets, so that the reset does not move the sink to another schema.
+            self._offsets.note_age(is_new=options.is_new)
         self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
         remedy = "let the sink's user alter the table" if options.evolves else f"set {options.names.evolves}"

@@ -11,7 +11,7 @@ event's `before` values.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from operator import attrgetter, itemgetter
@@ -22,9 +22,11 @@ from msgspec import structs
 from moldau.connect.change_runs import SOURCE_NAMES, ChangeRecords, ChangeRun, parts_of
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
+from moldau.connect.sql.sink.audit_rows import is_audit_row
 from moldau.connect.sql.sink.envelopes import (
     EventKind,
     as_in_topic,
+    changed_row,
     event_kind,
     may_be_events,
     row_schema,
@@ -135,13 +137,13 @@ class BatchWriter:
     def _is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
         """Return whether the records are change events that must be stored as rows, as in an audit table."""
         first = next((record for record in records if record.value is not None), None)
-        if first is None or event_kind(first) is not EventKind.CHANGE:
+        if first is None or self._kinds(name, [first]) != [EventKind.CHANGE]:
             return False
         return self._is_stored(name, first, EventKind.CHANGE)
 
     def _write_table(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Write one table's records in order, each either as a plain row or as a change event to apply."""
-        kinds = list(map(event_kind, records))
+        kinds = self._kinds(name, records)
         if not any(kinds):
             self._write_flat(name, records)
             return
@@ -153,6 +155,24 @@ class BatchWriter:
                 self._write_flat(name, [as_in_topic(record) for _, record, _ in run])
             else:
                 self._write_events(name, [(record, kind) for _, record, kind in run])
+
+    def _kinds(self, name: TableName, records: Sequence[SinkRecord]) -> list[EventKind | None]:
+        """Classify one table's records. A plain row has the kind None, also if it only looks like a change event."""
+        kinds = list(map(event_kind, records))
+        if not self._options.stores_audit_rows or not any(kinds):
+            return kinds
+        undeclared = [
+            index
+            for index, record in enumerate(records)
+            if record.value_schema is None
+            and kinds[index] is EventKind.CHANGE
+            and "connector" not in record.value["source"]
+        ]
+        table = self.tables.get(name) if undeclared else None
+        for index in undeclared:
+            if is_audit_row(self._options, table, records[index]):
+                kinds[index] = None
+        return kinds
 
     def _by_table(self, records: Sequence[SinkRecord]) -> Iterator[tuple[TableName, list[SinkRecord]]]:
         """Yield each run of consecutive records for the same table, with the table's name."""
@@ -182,12 +202,13 @@ class BatchWriter:
         if options.envelopes != "auto":
             return options.envelopes == "store"
         if options.whitelist:
-            return not value.keys().isdisjoint(options.whitelist) and _row(value).keys().isdisjoint(options.whitelist)
+            has_event_fields = not value.keys().isdisjoint(options.whitelist)
+            return has_event_fields and changed_row(value).keys().isdisjoint(options.whitelist)
         table = self.tables.get(name)
         if table is None:
             is_own_key = options.pk_mode == "record_value" and value.keys() >= set(options.pk_fields)
             return is_own_key or options.pk_mode in ("none", "kafka")
-        envelope_columns = {field for field in value if table.column(field) is not None} - _row(value).keys()
+        envelope_columns = {field for field in value if table.column(field) is not None} - changed_row(value).keys()
         if kind is EventKind.METADATA:
             return envelope_columns >= {field for field, content in value.items() if content is not None}
         return envelope_columns >= {"op", "source"} and any(map(table.column, ("before", "after")))
@@ -361,7 +382,7 @@ class BatchWriter:
             for event in (changes if deletes else ())
             if event.value["op"] != "d"
             and (lsn := _key_change_lsn(event, event.value["op"])) in deletes
-            and not self._placeholder.fields(_row(event.value))
+            and not self._placeholder.fields(changed_row(event.value))
         }
 
     def _is_enabled(self, is_enabled: bool, operation: str) -> bool:
@@ -412,12 +433,6 @@ def _key_change_lsn(record: SinkRecord, operation: str) -> object:
             lsn = record.value["source"].get("lsn")
             return lsn if isinstance(lsn, int | str) else None
     return None
-
-
-def _row(envelope: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a change event's new row, or else its old row, or else an empty dict."""
-    row = envelope.get("after") or envelope.get("before")
-    return row if isinstance(row, dict) else {}
 
 
 def _without(row: dict[str, Any], fields: Sequence[str]) -> dict[str, Any]:

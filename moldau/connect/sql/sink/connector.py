@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from moldau.connect.settings import BadSettings, Setting, checking, collecting
+from moldau.connect.sql.address import Address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.jdbc_settings import JdbcSettings
 from moldau.connect.sql.sink.base import BaseSqlSink
@@ -129,8 +130,8 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         if problems:
             raise BadSettings(problems)
 
-    def _open_database(self) -> Database:
-        return self.open_database(writes=True)
+    def _open_database(self, address: Address) -> Database:
+        return self.open_database(address, writes=True)
 
     def _sink_options(self) -> SinkOptions:
         whitelist = frozenset(self.whitelist)
@@ -150,7 +151,9 @@ class SqlSink(JdbcSettings, BaseSqlSink):
             retry_backoff_ms=self.retry_backoff_ms,
             statement_rows=max(self.batch_size, 1),
             envelopes=self.envelopes,
+            stores_audit_rows=self.envelopes == "auto",
             whitelist=self.whitelist,
+            listed_fields=whitelist,
             is_written=(lambda _, field: field in whitelist) if whitelist else None,
             quotes=self.quoting == "always",
             zone=parse_zone(self.timezone_name),

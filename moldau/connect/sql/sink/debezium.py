@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 
 from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting
-from moldau.connect.sql.address import parse_address
+from moldau.connect.sql.address import Address, parse_address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
 from moldau.connect.sql.sink.base import BaseSqlSink
@@ -116,7 +116,7 @@ class DebeziumSqlSink(BaseSqlSink):
     def check(self) -> None:
         problems: dict[str, str] = {}
         try:
-            parse_address(self.url, self.user, self.password)
+            self.address()
         except ValueError as error:
             problems["connection.url"] = str(error).replace("connection.user", "connection.username")
         for name, former in _FORMER_NAMES.items():
@@ -142,8 +142,11 @@ class DebeziumSqlSink(BaseSqlSink):
         former = _FORMER_NAMES[name]
         return former if self.settings[name] is None and self.settings[former] is not None else name
 
-    def _open_database(self) -> Database:
-        return connect(parse_address(self.url, self.user, self.password), writes=True, once=self.once)
+    def address(self) -> Address:
+        return parse_address(self.url, self.user, self.password)
+
+    def _open_database(self, address: Address) -> Database:
+        return connect(address, writes=True, once=self.once)
 
     def _sink_options(self) -> SinkOptions:
         format_name = self._given_name("collection.name.format")
@@ -165,6 +168,7 @@ class DebeziumSqlSink(BaseSqlSink):
             names=SettingNames(
                 format_name, "primary.key.mode", "primary.key.fields", evolves, evolves, "field.include.list"
             ),
+            listed_fields={entry.rpartition(":")[2] for entry in self.included},
             is_written=_field_filter(self.included, self.excluded),
             skips_disabled=True,
             topic_dot="_",

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
+from typing import Any
 
 import msgspec
 
@@ -69,6 +70,12 @@ def as_in_topic(record: SinkRecord) -> SinkRecord:
     if record.untyped_rows is None:
         return record
     return msgspec.structs.replace(record, value=record.value | record.untyped_rows, value_schema=None)
+
+
+def changed_row(envelope: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a change event's new row, or else its old row, or else an empty dict."""
+    row = envelope.get("after") or envelope.get("before")
+    return row if isinstance(row, dict) else {}
 
 
 def row_schema(record: SinkRecord) -> Schema | None:

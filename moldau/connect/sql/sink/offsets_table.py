@@ -17,7 +17,8 @@ Rows whose topic begins with `moldau:` hold other state. No real topic can have 
 - `moldau:rounds` marks a sink that began in an earlier release, which let the database round values to fit a column.
   Such a sink keeps rounding. These rows are inserted when the column `topic_id` is added.
 - `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It distinguishes a new sink from an
-  upgraded sink. It is stored only when it is first needed: for change events, or for the checks in `own_columns`.
+  upgraded sink. It is stored only when it is first needed: for change events, for the checks in `own_columns`, or
+  to mark the schema that `current_schema` has chosen.
 - The modules `table_writers` and `wrong_copies` add further rows.
 """
 
@@ -34,6 +35,7 @@ from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
+from moldau.connect.sql.sink.tables import read_value
 
 logger = logging.getLogger("moldau.connect")
 
@@ -335,6 +337,13 @@ class SinkOffsetsTable:
     def _of(self, place: TopicPartition) -> sa.ColumnElement[bool]:
         """Return the SQL condition for this connector's row of a partition."""
         return sa.and_(self._is_own, OFFSETS.c.topic == place.topic, OFFSETS.c.partition == place.partition)
+
+
+def has_state(database: Database, connector: str) -> bool:
+    """Return whether the database has a readable offsets table with a row of this connector."""
+    rows = sa.select(OFFSETS.c.topic).where(OFFSETS.c.connector == connector).limit(1)
+    with database.transaction():
+        return database.find(_NAME) is not None and read_value(database, rows, if_denied=None) is not None
 
 
 def _value_at(text: str | None, offset: int) -> str:

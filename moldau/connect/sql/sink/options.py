@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from typing import NamedTuple
@@ -38,7 +38,10 @@ class SinkOptions:
     statement_rows: int
     names: SettingNames = field(default_factory=SettingNames)
     envelopes: str = "apply"  # how change events are handled: apply, store or auto
+    # Whether a record may be stored as a row if only its shape makes it a change event. See `audit_rows`.
+    stores_audit_rows: bool = True
     whitelist: Sequence[str] = ()
+    listed_fields: Collection[str] = ()  # the names in `fields.whitelist` or `field.include.list`, for any topic
     # Takes a topic and a field name, and returns whether to write the field. If None, all fields are written.
     is_written: Callable[[str, str], bool] | None = None
     # If deletes or truncates are turned off, this decides whether such events are skipped or rejected.

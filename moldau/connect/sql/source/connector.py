@@ -6,17 +6,21 @@ import json
 import logging
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import sqlalchemy as sa
+from msgspec import structs
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import TOPIC_NAME, Position, Positions, SourceBatch
+from moldau.connect.sql.address import Address
 from moldau.connect.sql.database import Database, QueryText, SqlTable, TableName
 from moldau.connect.sql.source.pollers import TablePoller, poller
 from moldau.connect.sql.source.relations import QUERY_PARTITION, describe
 from moldau.connect.sql.source.settings import SqlSourceSettings
+from moldau.connect.sql.source.stored_schema import APPLIES_SCHEMA, began_without_schema
 from moldau.connect.sql.source.time_fields import MICROSECONDS, MICROSECONDS_TEXT
 from moldau.core.base.log_limiter import LogLimiter
 
@@ -47,18 +51,28 @@ class SqlSource(SqlSourceSettings, SourceConnector):
 
     def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
         """Distribute the selected tables among at most `tasks_max` tasks, and return each task's share."""
-        if tasks_max == 1 or self.query:
+        # Only a task gets the offsets. If they decide the schema, the tables cannot be listed here.
+        if tasks_max == 1 or self.query or self.offsets_decide_schema:
             return [{}]  # a single task finds its tables by itself
-        self._database = self._database or self.open_database(writes=False)
+        self._database = self._database or self.open_database(self._source_address(Positions()), writes=False)
         with self._database.transaction():
             names = self.selection().tables(self._database, self._is_readable)
         tasks = max(1, min(tasks_max, len(names)))
         return [{"tables": json.dumps(names[first::tasks])} for first in range(tasks)]
 
+    def _source_address(self, positions: Positions) -> Address:
+        """Return the address to read from. The positions may decide whether the URL's `currentSchema` applies."""
+        connect = partial(self.open_database, writes=False)
+        return self.choose_address(connect, partial(began_without_schema, self, positions))
+
     def start(self, positions: Positions) -> None:
         for name in self.unused_settings():
             logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
+        self._address = self._source_address(positions)
+        self._schema_mark: Position = {}  # the field that is added to a query's positions
+        if self.query and self.offsets_decide_schema:
+            self._schema_mark = {APPLIES_SCHEMA: self._address == self.address()}
         # The position of each table's last returned batch. A new poller for the table resumes there.
         self._reached: dict[TableName, Position] = {}
         self._warnings = LogLimiter(logger)
@@ -76,7 +90,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
 
     def _open(self) -> None:
         """Connect to the source database, and reset the state of table polling."""
-        self._database = self.open_database(writes=False)
+        self._database = self.open_database(self._address, writes=False)
         self._pollers: dict[TableName, TablePoller] = {}
         self._names: list[TableName] = []
         self._listing_due_s = 0.0
@@ -158,6 +172,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                     self._report_inexact(name, reader)
                     if batch.position is not None:
                         self._reached[name] = batch.position
+                        batch = structs.replace(batch, position={**batch.position, **self._schema_mark})
                     yield batch
                     if not reader.stays:
                         break
