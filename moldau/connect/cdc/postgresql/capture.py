@@ -21,6 +21,7 @@ from moldau.connect.cdc.postgresql.position import PendingTable, StreamPlace, fr
 from moldau.connect.cdc.postgresql.replication import ReplicationStream
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup.hazards import check_for_pooler, synchronous_standby_warning
+from moldau.connect.cdc.postgresql.setup.identity_trigger import IdentityTrigger
 from moldau.connect.cdc.postgresql.setup.publication import Publication
 from moldau.connect.cdc.postgresql.slot import LOG_END, SlotMonitor, create_slot
 from moldau.connect.cdc.postgresql.snapshot import Snapshot, SnapshotOutdated
@@ -75,7 +76,8 @@ class Capture:
         check_for_pooler(self.connections, settings, streams=self._streams)
         self._connection, self._owner = take_over(self.connections, settings, position)
         self._history = History(self.connections, self._connection, settings)
-        self._publication = Publication(self._connection, settings)
+        self._trigger = IdentityTrigger(self._connection, settings, position)
+        self._publication = Publication(self._connection, settings, self._trigger)
         self._signal_topic = SignalTopic(settings, position)
         place, self._pending = from_position(None if NEEDS_SNAPSHOT in (position or {}) else position)
         if self._streams and place is not None:
@@ -251,6 +253,7 @@ class Capture:
         fields = to_position(self._decoder.place, self._pending, self._lists)
         fields |= {**self._owner, **self._history.position(self._decoder.place)}
         fields |= self._decoder.hidden_keys.position
+        fields |= self._trigger.position
         return {**fields, **self._watch.position, **self._decoder.incremental.position, **self._signal_topic.position}
 
     def _step(self, wait_s: float) -> list[SourceRecord]:

@@ -113,6 +113,13 @@ class PostgresSettings(CaptureSource):
         True,
         doc="Whether a published table without a key gets REPLICA IDENTITY FULL. Otherwise it is unpublished.",
     )
+    creates_trigger = Setting(
+        "moldau.event.trigger.enabled",
+        bool,
+        None,
+        doc="Whether an event trigger keeps new keyless tables writable under FOR ALL TABLES. By default, a new "
+        "connector creates it, and a connector from an earlier release keeps what it has.",
+    )
     schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
     message_include = Setting(

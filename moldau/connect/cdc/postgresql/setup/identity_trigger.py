@@ -17,9 +17,16 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup.repairs import MANAGED
 from moldau.connect.cdc.postgresql.setup.setup_runner import SetupRunner
+from moldau.connect.records import Position
 
 logger = logging.getLogger("moldau.connect")
 
+_IS_DEFAULT = "moldau_trigger"
+# pg_restore has no option that skips an event trigger, so the dump's table of contents is filtered.
+_RESTORE = (
+    "pg_restore -l DUMP | grep -vE ' (moldau_capture|moldau_replica_identity) |[0-9-] PUBLICATION ' > restore.list "
+    "&& pg_restore -L restore.list -d DATABASE DUMP"
+)
 _IS_ENABLED = "SELECT evtenabled <> 'D' FROM pg_event_trigger WHERE evtname = 'moldau_replica_identity'"
 _DROP = "DROP FUNCTION moldau_capture.set_identities() CASCADE; DROP SCHEMA moldau_capture;"
 # The SQL that creates the event trigger and its function. For security, the function runs with the rights of the user
@@ -55,27 +62,50 @@ WHEN TAG IN ('CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE SCHEMA', 
 EXECUTE FUNCTION moldau_capture.set_identities();"""
 
 
-def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> None:
-    """Create or drop the event trigger, as `moldau.replica.identity.full.enabled` says.
+class IdentityTrigger:
+    """Creates or drops the event trigger for one connector.
 
-    Warn if the trigger was just created, or if it is missing or disabled afterwards.
+    The trigger makes a restore by the database's owner fail, so an upgrade must not add it. By default, only two kinds
+    of connectors create it: a new connector, and a connector that has had the trigger. Their offsets record that.
     """
-    existed = bool(connection.execute(_IS_ENABLED).rowcount)
-    if existed != settings.sets_full_identity:
-        # Ignore errors, because the result is checked below. Another connector may be running the same statements, or
-        # the schema may be left over after an administrator dropped the trigger.
-        with suppress(psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.InternalError):
-            SetupRunner(connection, settings).run(_CREATE if settings.sets_full_identity else _DROP)
-    if connection.execute(_IS_ENABLED).fetchall() != [(True,)]:
-        logger.warning(
-            "%s publishes all tables without the event trigger moldau_replica_identity. A new table without a key "
-            "rejects UPDATE and DELETE until the connector notices the table. To avoid this, drop the publication, "
-            "and set publication.autocreate.mode=filtered and snapshot.mode=when_needed",
-            settings.name,
-        )
-    elif not existed:
-        logger.warning(
-            "%s has created the event trigger moldau_replica_identity to keep new keyless tables writable. Restoring "
-            "it from a dump needs a superuser. To remove it, set moldau.replica.identity.full.enabled=false",
-            settings.name,
-        )
+
+    def __init__(self, connection: Connection, settings: PostgresSettings, position: Position | None) -> None:
+        self._connection = connection
+        self._settings = settings
+        self._is_default = position is None or _IS_DEFAULT in position
+
+    @property
+    def position(self) -> Position:
+        """The fields to store in the source offset."""
+        return {_IS_DEFAULT: True} if self._is_default else {}
+
+    def keep_tables_writable(self) -> None:
+        """Create or drop the trigger. Warn if it was just created, or if it is missing or disabled afterwards."""
+        connection, settings = self._connection, self._settings
+        existed = bool(connection.execute(_IS_ENABLED).rowcount)
+        self._is_default |= existed
+        is_chosen = self._is_default if settings.creates_trigger is None else settings.creates_trigger
+        is_wanted = is_chosen and settings.sets_full_identity
+        if existed != is_wanted:
+            # Ignore errors, because the result is checked below. Another connector may be running the same statements,
+            # or the schema may be left over after an administrator dropped the trigger.
+            with suppress(psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.InternalError):
+                SetupRunner(connection, settings).run(_CREATE if is_wanted else _DROP)
+        if connection.execute(_IS_ENABLED).fetchall() != [(True,)]:
+            can_choose = settings.sets_full_identity and not is_chosen
+            logger.warning(
+                "%s publishes all tables without the event trigger moldau_replica_identity. A new table without a key "
+                "rejects UPDATE and DELETE until the connector notices the table. To avoid this, drop the publication, "
+                "and set publication.autocreate.mode=filtered and snapshot.mode=when_needed%s",
+                settings.name,
+                ". Or set moldau.event.trigger.enabled=true" if can_choose else "",
+            )
+        elif not existed:
+            logger.warning(
+                "%s has created the event trigger moldau_replica_identity to keep new keyless tables writable. To "
+                "remove it, set moldau.event.trigger.enabled=false. Only a superuser can restore the trigger and the "
+                "publication from a dump. To restore as another user, leave out the trigger and all publications: "
+                "%s",
+                settings.name,
+                _RESTORE,
+            )

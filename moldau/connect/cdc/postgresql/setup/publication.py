@@ -28,7 +28,7 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup import repairs
 from moldau.connect.cdc.postgresql.setup.identities import Identities
-from moldau.connect.cdc.postgresql.setup.identity_trigger import keep_tables_writable
+from moldau.connect.cdc.postgresql.setup.identity_trigger import IdentityTrigger
 from moldau.connect.cdc.postgresql.setup.key_checks import KeyChecks
 from moldau.connect.cdc.postgresql.setup.repairs import MANAGED, REPLACES_ALL
 from moldau.connect.cdc.postgresql.setup.setup_runner import IN_USE, SetupRunner
@@ -92,11 +92,12 @@ class _Existing(NamedTuple):
 class Publication:
     """Creates, repairs and extends the connector's publication, and lists the captured tables in it."""
 
-    def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
+    def __init__(self, connection: Connection, settings: PostgresSettings, trigger: IdentityTrigger) -> None:
         """Read the server settings and user rights that are needed to manage a PostgreSQL publication."""
         self._connection = connection
         self._settings = settings
         self._name = sql.Identifier(settings.publication).as_string(connection)
+        self._trigger = trigger
         self._runner = SetupRunner(connection, settings)
         self._identities = Identities(connection, settings)
         self._version = connection.info.server_version
@@ -204,7 +205,7 @@ class Publication:
         if existing is not None:
             self.has_all_tables = had_all_tables or existing.has_all_tables
             if self._known is None and existing.has_all_tables and existing.is_created_by_connector:
-                keep_tables_writable(self._connection, settings)
+                self._trigger.keep_tables_writable()
             has_updates, has_generated = existing.needs_identity, bool(existing.has_generated)
             checks = KeyChecks(self._connection, settings, has_updates=has_updates, has_generated=has_generated)
             key_steps, advised = checks.steps(captured, published, is_resumed=is_resumed)
