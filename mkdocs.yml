@@ -200,6 +200,8 @@ nav:
           - Edits and rebuilds: reference/streams/rebuilds.md
       - SQL:
           - reference/sql/functions.md
+          - reference/sql/view-types.md
+          - reference/sql/keys.md
       - Event store:
           - Rules of a store: reference/eventstore/store.md
           - Types and upcasters: reference/eventstore/events.md

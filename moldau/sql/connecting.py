@@ -23,6 +23,7 @@ def connect(
     settings: Mapping[str, str] | None = None,
     limits: Limits | None = None,
     programs: Sequence[str] = (),
+    infer_view_types: bool = False,
 ) -> Database:
     """Open a cluster's topics for several queries, which share views, macros and settings.
 
@@ -33,6 +34,7 @@ def connect(
             `schema.registry.url`. The default registry is `MOLDAU_REGISTRY`.
         limits: The limits of each query.
         programs: The HTTP addresses of the stream programs whose tables `program_table` reads.
+        infer_view_types: Infer the types of materialized views from their values, as for other topics.
 
     Returns:
         The database. Close it, or use it as a context manager. It logs the warnings of results to `moldau.sql`.
@@ -47,7 +49,14 @@ def connect(
     if of_registry or os.environ.get(REGISTRY_VARIABLE):
         registry = SerializerSettings.parse(of_registry, connection.settings).clients()[0]
     addresses = [PartAddress("", url) for url in programs]
-    return Database(connection, registry, limits=limits, programs=addresses, on_warning=logger.warning)
+    return Database(
+        connection,
+        registry,
+        limits=limits,
+        programs=addresses,
+        on_warning=logger.warning,
+        infer_view_types=infer_view_types,
+    )
 
 
 def query(
@@ -58,6 +67,7 @@ def query(
     settings: Mapping[str, str] | None = None,
     limits: Limits | None = None,
     programs: Sequence[str] = (),
+    infer_view_types: bool = False,
 ) -> Result:
     """Run one query over a cluster's topics.
 
@@ -68,6 +78,7 @@ def query(
         settings: As for `connect`.
         limits: As for `connect`.
         programs: As for `connect`.
+        infer_view_types: As for `connect`.
 
     Returns:
         The rows.
@@ -84,5 +95,7 @@ def query(
         ...     sql.query("SELECT count(*) FROM logs", bootstrap_servers=broker.bootstrap_servers).rows()
         [(0,)]
     """
-    with connect(bootstrap_servers, settings=settings, limits=limits, programs=programs) as database:
+    with connect(
+        bootstrap_servers, settings=settings, limits=limits, programs=programs, infer_view_types=infer_view_types
+    ) as database:
         return database.query(text, parameters)

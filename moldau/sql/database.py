@@ -66,12 +66,14 @@ class Database:
         programs: Sequence[PartAddress] = (),
         on_warning: Callable[[str], None] = lambda _text: None,
         views_as_tables: bool = False,
+        infer_view_types: bool = False,
     ) -> None:
         idle_links = IdleLinks()
         self.connection = connection = replace(connection, idle_links=idle_links)
         self.registry = registry
         self.limits = limits or Limits()
         self._on_warning = on_warning
+        self._infer_view_types = infer_view_types
         mask_of = masks or (lambda _topic: None)
         self._topics = TopicTables(self.connection, mask_of, is_strict=views_as_tables)
         by_name = Reading.TABLE if views_as_tables else Reading.NAME
@@ -257,7 +259,9 @@ class Database:
                 self.duckdb.execute(f"SET {self._pending_locks[0]}")
                 del self._pending_locks[0]
             whole_text = "\n".join([*self._definitions, text])
-            run = self._run = QueryRun(whole_text, self.connection, self.registry, self.limits, self.duckdb)
+            run = self._run = QueryRun(
+                whole_text, self.connection, self.registry, self.limits, self.duckdb, self._infer_view_types
+            )
             if self._snapshots is not None:
                 run.snapshots = self._snapshots
             ended = threading.Event()

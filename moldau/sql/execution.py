@@ -8,6 +8,9 @@ A type that is too narrow is normally detected while the table is scanned. But D
 impossible for the inferred type. For example, `n * 2 = 3` cannot hold for an integer, although a record outside the
 sample may have 1.5. So if DuckDB has optimized away part of the plan, the types are checked against the records before
 the statement runs.
+
+A materialized view has declared types. If the statement fails because of a type, it starts again with inferred types,
+so that a query that works over a topic also works over a view with the same records.
 """
 
 from __future__ import annotations
@@ -48,6 +51,9 @@ _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|I
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
 # Matches the errors that may go away once more fields or wider types have been inferred.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
+_OF_TYPES = re.compile(
+    r"(Binder|Conversion|Out of Range) Error: (?!Referenced |.*(GROUP BY clause|Ambiguous|cannot contain|column named))"
+)
 
 
 class Execution:
@@ -60,6 +66,7 @@ class Execution:
         self._kind = statement.kind
         self._parameters = parameters
         self._tables: dict[str, ScannedTable] = {}
+        self._declared_types_error = ""  # the error that made the statement switch to inferred types
 
     def result(self) -> Result:
         """Run the statement, retrying as needed, and return its rows. Add hints to errors about columns."""
@@ -78,6 +85,8 @@ class Execution:
                 if self._resolve(str(error)):
                     continue
                 advice = [line for inference in self._inferences() for line in inference.advice()]
+                if self._declared_types_error not in str(error):
+                    advice.append(f"with the view's declared types, the error is: {self._declared_types_error}")
                 if self._tables and _NUMBER_AS_TIME.match(str(error)):
                     advice.append("for a number since 1970, write to_timestamp(SECONDS) or to_timestamp(MS / 1000)")
                 if function := _HIDDEN_FUNCTION.match(str(error)):
@@ -92,13 +101,18 @@ class Execution:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
             stack.enter_context(self._run.stopped_by_interrupt())
-            if self._omits_scans() and self._search():
+            text = self._text
+            if any(table.uses_json for table in self._tables.values()):
+                from moldau.sql.views.json_queries import with_json_values  # only queries over views need it
+
+                text = with_json_values(self._run, text, self._parameters)
+            if self._omits_scans(text) and self._search():
                 raise ColumnsChanged
             self._warn()
-            relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(self._text, params=self._parameters)
+            relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(text, params=self._parameters)
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 
-    def _omits_scans(self) -> bool:
+    def _omits_scans(self, text: str) -> bool:
         """Return whether DuckDB has optimized away part of the plan.
 
         This matters because inferred column types are verified only while a table is scanned.
@@ -109,7 +123,7 @@ class Execution:
         if reads_nothing or not self._inferences() or not _CONDITION.search(self._run.text):
             return False
         try:
-            plans = self._run.engine.execute(f"EXPLAIN (FORMAT JSON) {self._text}", self._parameters).fetchall()
+            plans = self._run.engine.execute(f"EXPLAIN (FORMAT JSON) {text}", self._parameters).fetchall()
         # Ignore the error of EXPLAIN. The statement will fail in the same way when it runs, with a clearer message.
         except duckdb.Error:
             return False
@@ -137,14 +151,31 @@ class Execution:
         if (cte := _CIRCULAR_CTE.match(message)) and cte[1] not in self._tables and self._catalog.has(cte[1]):
             self._open(cte[1])
             return True
-        return bool(_OF_COLUMNS.match(message)) and self._search()
+        return (bool(_OF_COLUMNS.match(message)) and self._search()) or self._infer_view_types(message)
+
+    def _infer_view_types(self, message: str) -> bool:
+        """Switch the open views to inferred types, if a type may have caused this error. Return whether to retry."""
+        views = {name: table.with_inferred_types for name, table in self._tables.items() if table.with_inferred_types}
+        if not views or not _OF_TYPES.match(message):
+            return False
+        may_have_written = not message.startswith("Binder") and not self._run.limits.is_locked
+        if may_have_written and has_lasting_effects(self._text, self._kind):
+            return False
+        self._declared_types_error = message.partition("\n")[0]
+        for name, with_inferred_types in views.items():
+            self._add(name, with_inferred_types())
+        return True
 
     def _open(self, name: str) -> None:
         """Open a table for the statement. Raise QueryError if the statement would change a topic."""
         is_written = re.search(rf'{_BEFORE_TARGET}{re.escape(name)}("|\s|\(|$)', self._text)
         if (self._kind in ("DROP", "ALTER") or (is_written and self._kind != "SELECT")) and self._catalog.has(name):
             raise QueryError(f"SQL cannot change {name}, because its rows come from a topic; see moldau topic --help")
-        table = self._tables[name] = self._catalog.open(self._run, name)
+        self._add(name, self._catalog.open(self._run, name))
+
+    def _add(self, name: str, table: ScannedTable) -> None:
+        """Add or replace a table, and infer all its columns now if the statement needs that."""
+        self._tables[name] = table
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()
         # These checks look at files. Skip them if queries are restricted (`is_locked`), so that a query cannot learn

@@ -56,6 +56,7 @@ class QueryRun(ScanReport):
     registry: RegistryClient | None
     limits: Limits
     engine: duckdb.DuckDBPyConnection
+    infers_view_types: bool = False
 
     def __post_init__(self) -> None:
         super().__init__()

@@ -69,6 +69,11 @@ class _SqlCommand(click.Command):
     is_flag=True,
     help="In CSV output, put ' before text that a spreadsheet would run as a formula.",
 )
+@click.option(
+    "--infer-view-types",
+    is_flag=True,
+    help="Infer the types of materialized views from their values, as for other topics.",
+)
 @registry_option
 @repeated_option(
     "--program",
@@ -85,6 +90,7 @@ def sql(
     to: str | None,
     strict: bool,
     escape_formulas: bool,
+    infer_view_types: bool,
     url: str | None,
     programs: Sequence[str],
     connection: Connection,
@@ -106,8 +112,10 @@ def sql(
 
     context = click.get_current_context()
     if port_flags["listen"]:
-        if query or files or to or strict or escape_formulas or programs:
-            raise click.UsageError("--listen takes no QUERY, --file, --to, --strict, --escape-formulas or --program")
+        if query or files or to or strict or escape_formulas or infer_view_types or programs:
+            raise click.UsageError(
+                "--listen takes no QUERY, --file, --to, --strict, --escape-formulas, --infer-view-types or --program"
+            )
         require_sql_extra()
         registry = url or profile_for(context.params["bootstrap"], context.params["profile"]).registry
         serve(connection, registry or _platform_addresses(connection).get("registry", ""), port_flags)
@@ -176,7 +184,10 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
 
             registry = stack.enter_context(closing(client_of(registry_login(url))))
         addresses = _programs(programs, connection)
-        yield stack.enter_context(Database(replace(connection, settings=client), registry, programs=addresses))
+        connection = replace(connection, settings=client)
+        yield stack.enter_context(
+            Database(connection, registry, programs=addresses, infer_view_types=options["infer_view_types"])
+        )
 
 
 def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:

@@ -253,7 +253,7 @@ def _table(batch: DocumentBatch, names: Sequence[str], inferred: Mapping[str, pa
 
 
 def document_table(
-    run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[pa.Table]]
+    run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[pa.Table]], declared: Shape = UNKNOWN
 ) -> ScannedTable:
     """Return a table with the `fixed` columns, and with columns inferred from the JSON in `_value`."""
 
@@ -263,7 +263,7 @@ def document_table(
             yield _TextBatch(run, name, rows, start)
             start += len(rows)
 
-    return DocumentTable(run, name, fixed, batches).open()
+    return DocumentTable(run, name, fixed, batches).open(declared)
 
 
 @dataclass(frozen=True)

@@ -53,36 +53,43 @@ class ViewRows:
 
     def __init__(self, run: QueryRun, view: ViewDeclaration, mask: RecordMask | None, *, is_strict: bool) -> None:
         self._run = run
-        self._view = view
+        self.view = view
         self._mask = mask
         self._is_strict = is_strict
         self.absent_columns: set[str] = set()  # the columns that some records lack
-        self._types = column_types(view, mask)
-        self._columns = {f"column_{index}": column for index, column in enumerate(self._types)}
-        self.schema = pa.schema(zip(self._columns, map(arrow_type, map(field_type, self._types.values())), strict=True))
+        self.types = column_types(view, mask)
+        self.columns = {f"column_{index}": column for index, column in enumerate(self.types)}
+        self.schema = pa.schema(zip(self.columns, map(arrow_type, map(field_type, self.types.values())), strict=True))
 
-    def select(self, record_columns: Sequence[str] = ()) -> str:
-        """Return the SELECT for `ScannedTable.select`. It has the declared columns, and then `record_columns`."""
+    def select(self, record_columns: Sequence[str], expressions: Mapping[str, str]) -> str:
+        """Return the SELECT for `ScannedTable.select`. It has the declared columns, and then `record_columns`.
+
+        `expressions` has the SQL of the columns that must not get their declared types.
+        """
         taken = set(record_columns)
         declared = [
-            f"{restored(name, self._types[column])} AS {quoted(take_name(column, self._types, taken))}"
-            for name, column in self._columns.items()
+            f"{expressions.get(column) or self.declared_value(name)} AS {quoted(take_name(column, self.types, taken))}"
+            for name, column in self.columns.items()
         ]
         return f"SELECT {', '.join([*declared, *record_columns])} FROM {{}}"
+
+    def declared_value(self, name: str) -> str:
+        """Return the SQL that converts a column of `schema` to its declared type."""
+        return restored(name, self.types[self.columns[name]])
 
     def decode(self, batch: TopicBatch, names: Sequence[str]) -> pa.Table:
         """Return the named columns of `schema` and `RECORD_COLUMNS`. A tombstone's declared columns are NULL."""
         self._run.check()
-        fields = {name: self._rows.attributes[self._columns[name]] for name in names if name in self._columns}
+        fields = {name: self._rows.attributes[self.columns[name]] for name in names if name in self.columns}
         needed, columns = list(fields.values()), None
-        if needed and self._mask is None and self._view.format == JSON and batch.records.is_from_kernels:
+        if needed and self._mask is None and self.view.format == JSON and batch.records.is_from_kernels:
             columns = _json_projection(self._rows, tuple(needed))(batch.records)
         if columns is None:
             batch, columns = self._decode_singly(batch, needed)
         # Old records may lack a column that was added to the view later. An updating view needs no such check, because
         # rebuilding the view replaces its old rows.
-        if self._view.kind is not ViewKind.UPDATING:
-            self._check_nulls(batch, {self._columns[name]: columns[field] for name, field in fields.items()})
+        if self.view.kind is not ViewKind.UPDATING:
+            self._check_nulls(batch, {self.columns[name]: columns[field] for name, field in fields.items()})
         return pa.table(
             {name: to_arrow(columns[fields[name]]) if name in fields else batch.fixed(name) for name in names}
         )
@@ -104,7 +111,7 @@ class ViewRows:
         for name in sorted(names):
             self.absent_columns.add(name)
             self._run.warn(
-                f"{self._view.topic}: {name} is NULL in the rows from before that column was added or renamed; "
+                f"{self.view.topic}: {name} is NULL in the rows from before that column was added or renamed; "
                 "to compute them again, give the view a new topic with WITH (topic = '...')"
             )
 
@@ -115,11 +122,11 @@ class ViewRows:
         decodes an example row.
         """
         if self._mask is not None:
-            self._decoders[1].value(exact_json.dumps(example_row(column_types(self._view, None))), [])
+            self._decoders[1].value(exact_json.dumps(example_row(column_types(self.view, None))), [])
 
     @cached_property
     def _rows(self) -> SqlRows:
-        return _sql_rows(tuple((name, str(kind)) for name, kind in self._types.items()), self._view.format)
+        return _sql_rows(tuple((name, str(kind)) for name, kind in self.types.items()), self.view.format)
 
     def _decode_singly(self, batch: TopicBatch, fields: Sequence[str]) -> tuple[TopicBatch, dict[str, pl.Series]]:
         """Decode one record at a time. Return the records that fit the declaration, and their columns."""
@@ -140,22 +147,22 @@ class ViewRows:
 
     def _payload_reader(self, batch: TopicBatch) -> PayloadReader:
         """Return the function that parses the values of a batch. Fetch the batch's schemas if the format has any."""
-        if self._view.format in REGISTRY_FORMATS:
+        if self.view.format in REGISTRY_FORMATS:
             fetch = partial(self._registry.fetch, {*schema_ids(batch.records), *schema_guids(batch.records)})
             wait_for_registry(fetch, timeout_s=self._run.connection.timeout_s, on_wait=lambda _: self._run.check())
             return partial(registry_payload, self._registry)
-        return (lambda data: (load_json(data), UNKNOWN_TYPE)) if self._view.format == JSON else msgpack_payload
+        return (lambda data: (load_json(data), UNKNOWN_TYPE)) if self.view.format == JSON else msgpack_payload
 
     @cached_property
     def _registry(self) -> StructRegistry:
         if self._run.registry is None:
-            raise QueryError(f"the format of {self._view.topic} needs a schema registry: set MOLDAU_REGISTRY")
-        return StructRegistry(SchemaCache(SerializerSettings(), [self._run.registry])).of_topic(self._view.topic)
+            raise QueryError(f"the format of {self.view.topic} needs a schema registry: set MOLDAU_REGISTRY")
+        return StructRegistry(SchemaCache(SerializerSettings(), [self._run.registry])).of_topic(self.view.topic)
 
     @cached_property
     def _decoders(self) -> list[TopicDecoder]:
         """A decoder without the mask, and a decoder with the mask."""
-        return [TopicDecoder(self._run, self._view.topic, mask) for mask in (None, self._mask)]
+        return [TopicDecoder(self._run, self.view.topic, mask) for mask in (None, self._mask)]
 
     def _masked(self, payload: Payload, batch: TopicBatch, index: int) -> Payload:
         """Replace each field of a record's payload that the mask changes.
@@ -166,7 +173,7 @@ class ViewRows:
         plain, masked = (decoder.value(batch.records.values[index], batch.headers[index]) for decoder in self._decoders)
         if type(masked) is Unreadable:
             raise ValueError(masked.reason)
-        shown: dict[str, Any] = masked if type(masked) is dict else dict.fromkeys(self._types, masked)
+        shown: dict[str, Any] = masked if type(masked) is dict else dict.fromkeys(self.types, masked)
         unchanged = [name for name, value in shown.items() if repr(value) == repr(plain.get(name))]
         fields = load_json(exact_json.dumps(shown)) | {name: payload[0].get(name) for name in unchanged}
         return fields, ColumnType(fields={name: payload[1].of(name) for name in unchanged})

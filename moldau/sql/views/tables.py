@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
 import pyarrow as pa
 
 from moldau.client.views.declaration import ViewDeclaration
+from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import NewestRecords
 from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicReader, checked_batches
 from moldau.sql.views.cache import ViewCache
+from moldau.sql.views.inferred_types import inferred_table
 from moldau.sql.views.rows import ViewRows
 
 
@@ -29,9 +32,26 @@ def view_table(
     is_strict: bool,
 ) -> ScannedTable:
     """Return a view's topic as a table with the declared columns. See `ViewRows` for `is_strict`."""
-    rows, reader = ViewRows(run, view, mask, is_strict=is_strict), TopicReader(run, view.topic, mask)
+    rows = ViewRows(run, view, mask, is_strict=is_strict)
+    declared = _declared_table(rows, TopicReader(run, view.topic, mask), reading, cache)
+    if run.infers_view_types:
+        return inferred_table(run, rows, declared, view.columns)
+    usage = FieldUsage(run.text)
+    used = list(filter(usage.may_use, view.columns))
+    # A column that is read only with ->> gives text, so such a query is spared the time for rewriting it.
+    read_directly = [column for column in used if usage.names(column, after=r'(?!["\s]*->>)')]
+    return replace(
+        declared,
+        uses_json=any("JSON" in str(rows.types[column]) for column in read_directly),
+        with_inferred_types=partial(inferred_table, run, rows, declared, used),
+    )
+
+
+def _declared_table(rows: ViewRows, reader: TopicReader, reading: Reading, cache: ViewCache) -> ScannedTable:
+    """Return the table of the records that `reading` selects, from the cache if possible."""
+    run, view = reader.run, rows.view
     record_columns = pa.schema([]) if reading is Reading.TABLE else RECORD_COLUMNS
-    schema, select = pa.schema([*rows.schema, *record_columns]), rows.select(record_columns.names)
+    schema, select = pa.schema([*rows.schema, *record_columns]), rows.select(record_columns.names, {})
     count = reader.log.offset_count
     batches: Callable[[Scan], Iterator[TopicBatch]]
     if reading in (Reading.NAME, Reading.HISTORY):

@@ -16,11 +16,15 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
+from moldau.sql.postgres.catalog.queries import PostgresQueries
+from moldau.sql.postgres.types import postgres_type
+from moldau.sql.postgres.values.parameters import parameter_value
 from moldau.sql.service.record_masks import record_mask
 from moldau.streams import App, TestDriver
 from moldau.streams.runtime.view_declarations import publish_views
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
+from tests.support.cli.commands import Commands
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.stored_topics import Sent
@@ -219,3 +223,86 @@ def test_the_old_topic_of_a_view_names_the_new_topic(dashboard, topics):
     for _ in range(2):
         publish_views(connection, Admin(connection), "mover", [view], [new])
         wait_until(lambda: f"query {new} instead" in str(dashboard.query(f"FROM {old}").warnings))
+
+
+@pytest.fixture(scope="module")
+def parcels(topics):
+    """A view with a JSON column, and with dates as text."""
+    details = [
+        {"city": "Brno", "zip": "602", "kg": 10, "tags": ["ab"], "sent": "2026-03-01T10:00:00Z"},
+        {"city": "Praha", "zip": "110", "kg": 9.25, "tags": ["a", "b"]},
+        {"city": None, "kg": 100},
+    ]
+    rows = [{"n": n, "details": value, "day": f"2026-03-0{n}"} for n, value in enumerate(details, 1)]
+    return view_of(topics, rows, columns={"n": "INTEGER", "details": "JSON", "day": "VARCHAR"})
+
+
+@pytest.mark.parametrize(
+    ("clauses", "numbers"),
+    [
+        ("WHERE details.city LIKE 'Br%' AND details.zip = '602' AND details.city::TEXT = 'Brno'", [1]),
+        ("WHERE details.zip IN ('110') AND details.city IN (SELECT 'Praha')", [2]),
+        ("JOIN (SELECT '602' AS zip) ON details.zip = zip", [1]),
+        ("WHERE details.city IS NULL AND coalesce(details.city, 'none') = 'none'", [3]),
+        ("WHERE details.kg > 9 AND details.kg < '10'", [2]),
+        ("WHERE details.sent > DATE '2026-03-01' AND details.sent < '2026-03-01 12:00'", [1]),
+        ("WHERE len(details.tags) = 1 AND 'a' NOT IN details.tags", [1]),
+        ("""WHERE details.city = '"Brno"' AND (details->'zip') = to_json('602')""", [1]),
+        ("QUALIFY details.kg = max(details.kg) OVER ()", [3]),
+        ("GROUP BY ALL ORDER BY 2 DESC", [2, 1, 3]),
+        ("ORDER BY details.kg", [2, 1, 3]),
+    ],
+)
+def test_json_is_compared_by_value_and_keeps_its_type(dashboard, parcels, clauses, numbers):
+    result = dashboard.query(f"SELECT n, details.city FROM {parcels} {clauses}")
+    assert ([n for n, _ in result.rows()], result.types) == (numbers, ["INTEGER", "JSON"])
+
+
+def test_json_is_recognized_under_aliases_and_inside_other_statements(database, parcels):
+    result = database.query(f"""CREATE TABLE copied AS WITH sent AS (SELECT details.kg, details.city FROM {parcels})
+        SELECT kg AS weight, upper(city) FROM sent WHERE weight > 9 ORDER BY 1 LIMIT 1; FROM copied""")
+    assert (result.columns, result.rows()) == (["weight", "upper(city)"], [("9.25", "PRAHA")])
+
+
+@pytest.mark.parametrize(
+    ("expression", "value"),
+    [
+        ("count(*) FILTER (day >= DATE '2026-03-02')", 2),
+        ("sum(details.kg)", 119.25),
+        ("max(n) FILTER (details.tags[1] = 'a')", 2),
+        ("max(details.city[1:2])", "Pr"),
+        ("median(details.kg)", 10),
+        ("max(n * 1000000000)", 3_000_000_000),
+    ],
+)
+def test_types_are_inferred_if_the_declared_ones_fail(dashboard, parcels, expression, value):
+    assert dashboard.query(f"SELECT {expression} FROM {parcels}").rows() == [(value,)]
+
+
+def test_a_flag_chooses_inferred_types_where_both_are_valid(dashboard, topics, parcels, capsys):
+    query = f"SELECT details.tags[1] AS tag FROM {parcels} WHERE n = 2"
+    result = dashboard.query(query)
+    assert result.rows() == [('"b"',)]
+    assert "counts from 0" in str(result.warnings)
+    assert Commands(topics.bootstrap, capsys).json(f"sql --infer-view-types '{query}'") == [{"tag": "a"}]
+
+
+def test_masks_hold_for_json_values_and_inferred_types(database, parcels):
+    mask = record_mask(TopicMask(value=[FieldMask(fields=(("details", "zip"), ("card", "pin")))]))
+    with sql.Database(database.connection, masks=lambda _: mask) as masked:
+        assert not masked.query(f"FROM {parcels} WHERE details.zip LIKE '6%'").rows()
+        assert masked.query(f"SELECT details.zip FROM {parcels} WHERE details.kg + 1 = 11").rows() == [(HIDDEN,)]
+        assert masked.query('SELECT card.pin, card.bank FROM "json"').rows() == [(HIDDEN, "x")]
+
+
+@pytest.mark.parametrize(
+    ("condition", "value"),
+    [("details.city = $1", b"Brno"), ("details.zip = $1", b"602"), ("day < $1::DATE", b"2026-03-02")],
+)
+def test_the_postgres_port_returns_the_types_that_it_has_described(database, parcels, condition, value):
+    with sql.Database(database.connection, views_as_tables=True) as own:
+        queries, text = PostgresQueries(own, "ada"), f"SELECT n, day FROM {parcels} WHERE {condition}"
+        described = queries.describe(text, [], {})
+        parameter = parameter_value(own.duckdb, postgres_type(described.parameter_types[0]).oid, value, False)
+        result = queries.query(text, [parameter], {})
+        assert ([n for n, _ in result.rows()], result.types) == ([1], described.types)

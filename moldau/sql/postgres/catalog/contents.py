@@ -16,8 +16,8 @@ import pyarrow as pa
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.sql.database import Database
 from moldau.sql.errors import QueryCancelled, QueryError
-from moldau.sql.postgres.catalog.syntax import string_literal
 from moldau.sql.postgres.types import TYPES_BY_OID, postgres_type
+from moldau.sql.syntax import string_literal
 
 SCHEMA = "postgres_catalog"
 _DEFINITIONS = files(__package__).joinpath("definitions.sql").read_text()

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 
 import duckdb
 
-from moldau.sql.postgres.catalog.syntax import Node, call, parse, unparse, walk
+from moldau.sql.syntax import Node, call, parse, unparse, walk
 
 
 def type_probes(engine: duckdb.DuckDBPyConnection, text: str, numbers: Collection[int]) -> dict[int, str]:

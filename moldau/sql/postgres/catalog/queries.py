@@ -23,9 +23,9 @@ from moldau.sql.postgres.catalog.spellings import (
     respell,
     with_null_parameters,
 )
-from moldau.sql.postgres.catalog.syntax import parse, string_literal, unparse
 from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
+from moldau.sql.syntax import parse, string_literal, unparse
 
 _TRANSLATIONS_MAX = 256
 _SESSION_MACROS = """

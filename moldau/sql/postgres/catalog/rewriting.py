@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.sql.postgres.catalog.contents import FUNCTIONS, SCHEMA, TABLES
-from moldau.sql.postgres.catalog.syntax import Node, call, replace, walk
+from moldau.sql.syntax import Node, call, replace, walk
 
 # A value of these types is an OID that is written and shown as the name of its object.
 _OID_TYPES = ("regclass", "regtype", "regnamespace", "regrole", "regproc")

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import duckdb
 
 from moldau.sql.postgres.catalog.contents import SCHEMA
-from moldau.sql.postgres.catalog.syntax import Node, parse, unparse, walk
+from moldau.sql.syntax import Node, parse, unparse, walk
 
 _COLUMN_TABLES = ("pg_attribute", "columns")
 # These catalog tables describe only views, whose columns are declared. A query with an inner join to one of them

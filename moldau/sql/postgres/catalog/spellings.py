@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import duckdb
 
-from moldau.sql.postgres.catalog.syntax import Node, parse, string_literal, walk
 from moldau.sql.postgres.values.parameters import array_elements
+from moldau.sql.syntax import Node, parse, string_literal, walk
 from moldau.sql.tables import quoted
 
 Edit = tuple[int, int, bytes]  # the start and end of a range of bytes, and its replacement

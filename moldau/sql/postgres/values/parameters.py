@@ -35,6 +35,8 @@ def parameter_value(engine: duckdb.DuckDBPyConnection, oid: int, content: bytes 
         value = "[]"  # DuckDB ignores the type of an empty Python list
     elif kind.duckdb_type in ("VARCHAR", "DECIMAL", "DECIMAL[]"):
         return value  # a plain string gets its type from the query, and a Decimal has its own precision
+    elif kind.duckdb_type == "JSON" and engine.execute("SELECT NOT json_valid(?)", [value]).fetchall()[0][0]:
+        return value  # `details.city = $1` is described as JSON, but the client may send plain text
     return duckdb.Value(value, engine.sqltype(kind.duckdb_type))
 
 

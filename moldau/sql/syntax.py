@@ -56,7 +56,7 @@ def call(function: str, *arguments: Node | str) -> Node:
 
 def replace(node: Node, replacement: Node) -> None:
     """Replace a node in place, and keep its alias."""
-    replacement = {**replacement, "alias": node["alias"]}
+    replacement = {**replacement, "alias": node.get("alias", "")}
     node.clear()
     node.update(replacement)
 
