@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Callable, Iterator
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -13,17 +15,27 @@ from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, needs_diagnosis, usage_errors
 from moldau.cli.common.output import FORMATS, message
-from moldau.cli.common.platform_defaults import names_cluster, platform_connection, platform_use
+from moldau.cli.common.platform_defaults import is_same_cluster, names_cluster, platform_connection, platform_use
 from moldau.cli.common.platform_socket import DEFAULT_FILE
-from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile, all_profiles
 from moldau.cli.common.tenant_errors import describe_tenant_error
 from moldau.client.errors import LoginFailed, NotListening, TlsFailed, Unreachable
+from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
+_IDENTITY_KEYS = (
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.client.id",
+    "sasl.kerberos.principal",
+    "ssl.key.location",
+    "ssl.key.pem",
+    "ssl.keystore.location",
+)
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -171,6 +183,8 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
             if use.hint and isinstance(error, NotListening):
                 raise CliError(str(error), hint=use.hint, code=Exit.TIMEOUT) from None
             _explain_address(error, connection.bootstrap, from_file.get("bootstrap.servers"), command_config)
+            if bootstrap and profile is None:
+                _explain_unused_profile(error, bootstrap)
             if needs_diagnosis(error):
                 from moldau.client.diagnostics.connectivity import find_cause
 
@@ -183,21 +197,48 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
     return with_connection
 
 
-def without_foreign_profile(connection: Connection, servers: str) -> Connection:
-    """Return the command's connection to the address `servers`.
+def without_foreign_profile(connection: Connection, servers: str, own_settings: Mapping[str, str]) -> Connection:
+    """Return the command's connection to `servers`, which a program or worker file names beside `own_settings`.
 
-    The address comes from the user's program or worker file. If the current profile is for another address, the
-    profile's settings are left out. This keeps the profile's login from being sent to the wrong cluster.
+    The current profile's login is sent only to the profile's own servers. If `servers` has some of them, the result
+    has only those. If it has none, the profile's settings are left out.
     """
     from moldau.client.config import Connection, properties_text, with_hosts
+    from moldau.client.net.addresses import server_list, shared_servers
 
     params = click.get_current_context().params
-    is_same = {*with_hosts(servers).split(",")} <= {*connection.bootstrap.split(",")}
-    if is_same or params.get("profile") or active_profile(Path.cwd(), None) == Profile():
-        return connection
-    message(f"note: the current profile is not used for {servers}; --profile NAME selects a profile")
+    is_identical = {*with_hosts(servers).split(",")} <= {*connection.bootstrap.split(",")}
+    if is_identical or params.get("profile") or active_profile(Path.cwd(), None) == Profile():
+        return connection.with_settings({"bootstrap.servers": servers})
+    name, shared = all_profiles(Path.cwd()).current, shared_servers(with_hosts(servers), connection.bootstrap)
+    advice = shlex.join(["--profile", name, "-b", servers])
+    # Under another spelling of the address, a job with its own login must go on running as that user.
+    if shared and own_settings.keys().isdisjoint(_IDENTITY_KEYS):
+        if len(shared) < len(server_list(servers)):
+            message(
+                f"note: this command bootstraps only from {','.join(shared)}, because profile {name} lacks the other "
+                f"servers; to send its login to all of them, add {advice}"
+            )
+        return connection.with_settings({"bootstrap.servers": ",".join(shared)})
+    reason = "the program or file has its own login" if shared else f"it is for {connection.bootstrap}"
+    message(f"note: the current profile is not used for {servers}, because {reason}; to use its login, add {advice}")
     file, pairs = properties_text(params.get("command_config")), dict(params.get("client_settings", ()))
     return Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, connection.timeout_s)
+
+
+def _explain_unused_profile(error: Exception, servers: str) -> None:
+    """After a connection error, print a note if -b has turned off a profile with settings for the same cluster."""
+    if isinstance(error, NotListening) or not _is_connection_error(error):
+        return
+    with suppress(ConfigError):
+        profile = active_profile(Path.cwd(), None)
+        if (profile.settings or profile.command_config) and is_same_cluster(servers, profile.bootstrap):
+            advice = shlex.join(["--profile", all_profiles(Path.cwd()).current])
+            message(f"note: -b and MOLDAU_BOOTSTRAP turn the current profile off; to use its login, add {advice}")
+
+
+def _is_connection_error(error: Exception) -> bool:
+    return isinstance(error, LoginFailed | TlsFailed | Unreachable) or needs_diagnosis(error)
 
 
 def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> None:
@@ -225,7 +266,7 @@ def _explain_address(error: Exception, used: str, in_file: str | None, file: str
     source = click.get_current_context().get_parameter_source("bootstrap")
     if not in_file or with_hosts(in_file) == used or source is ParameterSource.COMMANDLINE:
         return
-    if isinstance(error, LoginFailed | TlsFailed | Unreachable) or needs_diagnosis(error):
+    if _is_connection_error(error):
         origin = "MOLDAU_BOOTSTRAP" if source is ParameterSource.ENVIRONMENT else "a profile or -X"
         message(f"note: the address {used} comes from {origin}; to use the address in {file}, add -b {in_file}")
 

@@ -133,10 +133,9 @@ def platform_at(servers: str) -> RunningPlatform | None:
 
 def is_same_cluster(servers: str, others: str) -> bool:
     """Return whether two lists of brokers have an address in common. Host names are not resolved."""
-    from moldau.client.config import with_hosts
+    from moldau.client.net.addresses import shared_servers
 
-    first, second = (with_hosts(text).replace("localhost:", "127.0.0.1:").split(",") for text in (servers, others))
-    return not set(first).isdisjoint(second)
+    return bool(shared_servers(servers, others))
 
 
 def names_cluster(settings: Mapping[str, str]) -> bool:

@@ -97,13 +97,13 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
     """
     from moldau.client.config import from_java, with_hosts
 
-    servers, params = connection.bootstrap, click.get_current_context().params
-    if "bootstrap.servers" in settings.client and not (params["bootstrap"] or params["profile"]):
-        servers = with_hosts(settings.client["bootstrap.servers"])
-        connection = without_foreign_profile(connection, servers)
+    params = click.get_current_context().params
     with usage_errors("the worker's settings"):
-        merged = {**from_java(settings.client), **connection.settings, "bootstrap.servers": servers}
-    connection = replace(connection, bootstrap=servers, settings=merged)
+        in_file = from_java(settings.client)
+    if "bootstrap.servers" in in_file and not (params["bootstrap"] or params["profile"]):
+        connection = without_foreign_profile(connection, with_hosts(in_file["bootstrap.servers"]), in_file)
+    merged = {**in_file, **connection.settings, "bootstrap.servers": connection.bootstrap}
+    connection = replace(connection, settings=merged)
     # Withhold the platform's login, because a connector could send it to any cluster or registry that it names.
     return connection if names_cluster(settings.client) else platform_connection(connection, lends_login=False)
 

@@ -244,8 +244,8 @@ def app_connection(app: App, chosen: Connection) -> Connection:
         return connection
     servers = chosen.bootstrap
     if servers == DEFAULT_BOOTSTRAP and click.get_current_context().params.get("bootstrap") is None:
-        servers = app.bootstrap_servers or servers
-        chosen = without_foreign_profile(chosen, servers)
+        chosen = without_foreign_profile(chosen, app.bootstrap_servers or servers, in_code)
+        servers = chosen.bootstrap
     settings = {**in_code, **chosen.settings, "bootstrap.servers": servers}
     return replace(chosen, bootstrap=servers, settings=settings)
 

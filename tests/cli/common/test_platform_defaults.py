@@ -24,7 +24,7 @@ from moldau.cli.services import eventstore_subscriptions
 from moldau.cli.services.connect_preview import worker_connection
 from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.streams import app_connection
-from moldau.client.errors import NotListening
+from moldau.client.errors import LoginFailed, NotListening
 from moldau.core.base.unix_sockets import socket_directory
 from moldau.eventstore import Store, SyncStore
 from moldau.streams.editing.errors import RESET
@@ -265,3 +265,36 @@ def test_the_current_profile_gives_its_login_only_to_its_own_cluster(start, addr
     for connect in (worker, program):
         connection = resolved(*arguments, then=connect, options=deferred_connection_options)
         assert connection.settings.get("sasl.password") == password
+
+
+@pytest.mark.parametrize(
+    ("address", "own", "servers", "password", "note"),
+    [
+        ("SSL://127.0.0.1", {}, "SSL://127.0.0.1", "pw", ""),
+        (f"{OTHER}, LOCALHOST", {}, "LOCALHOST", "pw", "lacks the other servers"),
+        ("127.0.0.1", {"sasl.password": "own"}, "127.0.0.1", "own", "has its own login"),
+        (OTHER, {}, OTHER, None, f"it is for {DEFAULT}; to use its login, add --profile p -b {OTHER}"),
+    ],
+)
+def test_a_profile_recognizes_its_servers_in_any_spelling(start, capsys, address, own, servers, password, note):
+    Path("login").write_text("sasl.password=pw")
+    Path(".moldau.toml").write_text(f'current = "p"\n[profile.p]\nbootstrap = "{DEFAULT}"\ncommand_config = "login"')
+    worker = partial(worker_connection, SimpleNamespace(client={"bootstrap.servers": address, **own}))
+    program = partial(app_connection, SimpleNamespace(bootstrap_servers=address, settings=own))
+    for connect in (worker, program):
+        connection = resolved(then=connect, options=deferred_connection_options)
+        assert connection.bootstrap == connection.settings["bootstrap.servers"] == servers
+        assert connection.settings.get("sasl.password") == password
+        assert note in capsys.readouterr().err
+        advised = resolved("--profile=p", "-b", address, then=connect, options=deferred_connection_options)
+        assert (advised.bootstrap, advised.settings["sasl.password"]) == (address, "pw")
+
+
+def test_a_failed_login_names_the_profile_that_an_address_has_turned_off(start, capsys):
+    def reject(_connection):
+        raise LoginFailed("no login")
+
+    Path(".moldau.toml").write_text(f'current = "p"\n[profile.p]\nbootstrap = "{OTHER}"\ncommand_config = "login"')
+    with pytest.raises(LoginFailed):
+        resolved("-b", OTHER, then=reject)
+    assert "add --profile p" in capsys.readouterr().err
