@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from moldau.cli.admin.remote_records import delete_with_note
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import client_overrides, connection_options_without_x, option_group
@@ -255,7 +256,7 @@ def _compare(
         message(f"note: {note}")
     for change in apply_plan.changes:
         click.echo(f"{change.sign} {change.text}")
-    return apply_plan, Applier(connection, cluster, ledger, client)
+    return apply_plan, Applier(connection, cluster, ledger, client, delete_with_note)
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:

@@ -10,6 +10,7 @@ from typing import Any
 import click
 from confluent_kafka import KafkaException
 
+from moldau.cli.admin.remote_records import delete_with_note
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.option_kinds import pairs_option, repeated_option
@@ -175,23 +176,8 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
     elif existing:
         confirm(f"Delete {', '.join(targets)} and all records?", yes=flags["yes"])
         for item in existing:
-            _delete_with_note(cluster, item.name)
+            delete_with_note(cluster, item.name)
     emit_rows(output, ("name", "partitions", "replication_factor"), rows)
-
-
-def _delete_with_note(cluster: Admin, name: str) -> None:
-    """Delete a topic. If the topic may be tiered, tell the user that its records stay in remote storage."""
-    try:
-        configs = {config.name: config.value or "" for config in cluster.topic_configs(name)}
-        may_be_tiered = configs.get("remote.storage.enable", "").lower() == "true"
-    except (MoldauError, KafkaException):  # a user who may delete a topic need not be allowed to read its configs
-        may_be_tiered = True
-    cluster.delete_topic(name)
-    if may_be_tiered:
-        message(
-            f"note: any records of {name} in remote storage stay for moldau.remote.delete.delay.ms (one day by "
-            f"default). `moldau remote restore` recovers them, and `moldau topic delete {name} --purge` erases them"
-        )
 
 
 @topic.command()

@@ -81,16 +81,22 @@ class Applier:
     """Validates and applies planned changes.
 
     The ledger is the list of the items created by `moldau apply`. `--prune` deletes only items in that list. If no
-    `ledger` is given, the created items can never be pruned.
+    `ledger` is given, the created items can never be pruned. A caller that reports deletions passes `delete_topic`.
     """
 
     def __init__(
-        self, connection: Connection, cluster: Admin, ledger: Ledger | None, connect: ConnectClient | None
+        self,
+        connection: Connection,
+        cluster: Admin,
+        ledger: Ledger | None,
+        connect: ConnectClient | None,
+        delete_topic: Callable[[Admin, str], None] = Admin.delete_topic,
     ) -> None:
         self._connection = connection
         self._cluster = cluster
         self._ledger = ledger
         self._connect = connect
+        self._delete_topic = delete_topic
 
     def check(self, changes: Sequence[PlannedChange]) -> None:
         """Validate planned changes without applying them. Raise PlanRejected with the problems found.
@@ -195,7 +201,7 @@ class Applier:
                 setting[name][part] = str(change.value)
             elif kind == TOPIC and change.sign == DELETE:
                 if not validate_only:
-                    self._cluster.delete_topic(name)
+                    self._delete_topic(self._cluster, name)
             elif kind == TOPIC and isinstance(change.value, TopicSize) and change.sign == CREATE:
                 new_topics[name] = change.value
             elif kind == TOPIC and isinstance(change.value, TopicSize):

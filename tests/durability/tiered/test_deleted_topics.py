@@ -1,6 +1,9 @@
 """Recovering and purging deleted tiered topics."""
 
 import json
+import re
+import shlex
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -57,6 +60,25 @@ def test_a_deleted_topic_is_restored_after_a_restart_and_a_reuse_of_its_name(tmp
         topic.write(range(200, 300))
         topic.wait_remote(300)
         assert (topic.read(), deleted_ids()) == (list(range(300)), set())
+
+
+@pytest.mark.parametrize("command", ["topic delete logs --yes", "apply -f empty.toml --prune --yes"])
+def test_a_deletion_names_the_deadline_and_a_command_that_erases_the_objects(tmp_path, capsys, monkeypatch, command):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "empty.toml").write_text("[topics.other]")
+    (tmp_path / "logs.json").write_text(json.dumps({"topics": {"logs": {"config": TIERED}}}))
+    folder = tmp_path / "archive"
+    settings = tiered_settings(folder) | QUICK_STAMPS | {"moldau.remote.delete.delay.ms": "7200000"}
+    with ThreadedBroker(tmp_path / "node", settings) as broker:
+        moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap, "logs")
+        moldau("apply -f logs.json --yes")
+        topic.write(range(100))
+        topic.wait_remote(100)
+        deadline, advice = re.search(r"until (.*) UTC.* run `moldau (.*?)`", moldau(command)).groups()
+        assert timedelta(hours=1) < datetime.fromisoformat(f"{deadline}Z") - datetime.now(UTC) <= timedelta(hours=2)
+        assert broker.bootstrap in advice
+        assert run(shlex.split(advice)) == Exit.OK
+        wait_until(lambda: not objects(folder), "nothing is left")
 
 
 def test_restoring_all_topics_includes_deleted_ones_only_on_request(tmp_path, capsys):

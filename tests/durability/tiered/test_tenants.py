@@ -156,7 +156,7 @@ def test_a_restore_needs_the_tenant_and_an_operator(tenants, tmp_path, folder):
 
 
 def test_purging_a_deleted_topic_needs_the_delete_right_in_its_tenant(tenants, folder):
-    tenants.moldau("topic delete logs --yes", "red/admin")
+    assert "moldau topic delete logs --purge" in tenants.moldau("topic delete logs --yes", "red/admin")
     tenants.moldau("topic delete logs red.logs --purge --yes", "blue/admin", Exit.NOT_FOUND)
     tenants.site.add_user("red/ann")
     tenants.moldau("acl create allow User:ann describe on topic logs", "red/admin")
