@@ -149,6 +149,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
     has_hidden_topics: bool = False
     restore: RestoreProgress | None = None  # set only while the program is restoring its state
     processes: int = 1
+    rounded_values: int = 0  # how often SQL tables have rounded a number, including uncommitted records
 
     @property
     def source_topics(self) -> list[str]:

@@ -33,6 +33,7 @@ class ViewDeclaration(msgspec.Struct, frozen=True):
             adds a row, and each retraction removes one row with the same record key and value.
         key_format: The format of the record keys. None means plain text, or a JSON array for several columns.
         moved_to: The topic to which the program has moved the view, if any.
+        key_parts: For each part of the record key, all columns that have its value. Version 0.5 did not declare it.
     """
 
     program: str
@@ -46,6 +47,7 @@ class ViewDeclaration(msgspec.Struct, frozen=True):
     has_row_keys: bool = False
     key_format: str | None = None
     moved_to: str = ""
+    key_parts: tuple[tuple[str, ...], ...] = ()
 
 
 def decode_declaration(topic: str, data: str | bytes | None) -> ViewDeclaration | None:

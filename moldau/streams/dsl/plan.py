@@ -5,7 +5,7 @@ Internal topics are named as in Kafka Streams.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from zlib import crc32
 
@@ -29,9 +29,12 @@ from moldau.streams.dsl.topology import (
     Step,
     steps,
 )
+from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windowing import check_early_results
 from moldau.streams.faust_apps.changelog import FaustChangelog
+
+REORDER_ADVICE = "set moldau.sql.join.order=linked, and start with --rebuild-all"
 
 
 @dataclass(eq=False, slots=True)
@@ -120,6 +123,10 @@ class ExecutionPlan:
         self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
         self.reordered_queries: dict[str, list[str]] = {}  # the texts of SQL queries with rearranged joins, by name
+        self.written_order: Sequence[str] = ()  # the SQL queries that are told to join in the order of FROM
+        self.query_keys: Mapping[str, object] = {}  # by SQL query: a value that changes if its record keys do
+        self.rounding = DecimalRounding()
+        self._omitted_sent: set[str] = set()
         # A function that returns a new plan, in which the named SQL queries join their tables in the order of FROM.
         # Calling it invalidates the current plan.
         self.with_written_order: Callable[[Sequence[str]], ExecutionPlan] = lambda _names: self
@@ -218,7 +225,12 @@ class ExecutionPlan:
                 receivers.append(receiver := self._receiver_name(sent.path[-1]))
                 checksum = crc32(f"{receiver} {receivers.count(receiver)}".encode())
                 plans[f"{stage.changelog.removesuffix('-changelog')}-sent-{checksum:08x}-changelog"] = sent
-        return plans
+        return {log: sent for log, sent in plans.items() if log not in self._omitted_sent}
+
+    def omit_sent(self, changelogs: Iterable[str]) -> None:
+        """Remove these changelogs from `sent`. A retraction then runs the user's functions again on the old row."""
+        self._omitted_sent.update(changelogs)
+        self.sent = self._sent_plans()
 
     def sent_changelogs(self, topic: str) -> list[str]:
         """Return the changelogs in which the tasks of `topic` store their emitted results."""

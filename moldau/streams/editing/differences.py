@@ -206,6 +206,8 @@ class Comparison:
             names=self.current.names,
             lacking=self._fields.lacking(cleared, are_rebuilt=replayed is not None),
             forced_epoch=self.forced_epoch,
+            rejects_rounding=self.stored.rejects_rounding,
+            written_order=sorted(self.graph.plan.written_order),
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:

@@ -42,9 +42,13 @@ class ProgramEditor:
         self._assumed: set[str] = set()
 
     def compare(self, storage: ProgramStorage) -> Comparison:
-        """Compare the program with its stored state. Update the plan so that renamed steps keep their old topics."""
+        """Compare the program with its stored state.
+
+        Update the plan so that renamed steps keep their old topics, and SQL tables keep their way of rounding.
+        """
         comparison = Comparison(self._prints, storage)
         self.graph, self.manifest = comparison.graph, comparison.current
+        self.graph.plan.rounding.rejects_by_default = comparison.stored.rejects_rounding
         return comparison
 
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:

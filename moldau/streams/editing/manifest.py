@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 
 # Increase this when a Moldau release computes different fingerprints (hashes of the code) for the same program.
@@ -124,6 +125,8 @@ class Manifest(msgspec.Struct):
     # The leader epoch of the latest forced failover to a mirror from which the program has recovered.
     forced_epoch: int = 0
     version: int = FINGERPRINT_VERSION
+    rejects_rounding: bool = False  # whether `moldau.rounding=auto` rejects numbers, as version 0.4 did
+    written_order: list[str] = []  # the SQL queries whose record keys come from joins in the order of FROM
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""
@@ -137,6 +140,15 @@ class Manifest(msgspec.Struct):
     def topics(self) -> set[str]:
         """The internal topics that are in use."""
         return {topic for stage in self.stages.values() for topic in stage.topics}.union(self.sent)
+
+
+def decode_manifest(data: bytes) -> Manifest:
+    """Decode the JSON of a manifest from any release. Raise msgspec.DecodeError if it is invalid."""
+    manifest = msgspec.json.decode(data, type=prepared(Manifest))
+    # Version 0.5 introduced both rounding and the field `sent`, which it always writes.
+    if "sent" not in msgspec.json.decode(data):
+        manifest.rejects_rounding = True
+    return manifest
 
 
 def manifest_topic(app: str) -> str:

@@ -89,6 +89,20 @@ class StreamsConfig:
         at_least=0,
         doc="The minimum time between checkpoints, from which an interrupted rebuild resumes.",
     )
+    rounding: str = option(
+        "moldau.rounding",
+        "auto",
+        choices=("auto", "allow", "reject"),
+        doc="Whether SQL tables round a number that has more decimal places than its column. `auto` rounds, unless the "
+        "program's state comes from version 0.4 or earlier.",
+    )
+    join_order: str = option(
+        "moldau.sql.join.order",
+        "auto",
+        choices=("auto", "linked", "written"),
+        doc="The order of SQL joins, which decides their record keys. `written` is the order of FROM, and `linked` "
+        "avoids cross products. `auto` is `linked`, except for a query whose stored state or key needs `written`.",
+    )
 
     @property
     def security(self) -> ListenerSecurity:

@@ -77,9 +77,9 @@ def run(
     if pool is not None:
         share = split_settings(connection)[0].memory_bytes // pool.processes
         connection = connection.with_settings({"moldau.state.memory.bytes": str(share)})
-    if edits is None or edits.mode is not OnEdit.REBUILD_ALL:
-        with shutdown_on_signals(stopping):
-            plan = with_stored_joins(plan, connection, None if once else stopping)
+    rebuilds_all = edits is not None and edits.mode is OnEdit.REBUILD_ALL
+    with shutdown_on_signals(stopping):
+        plan = with_stored_joins(plan, connection, None if once else stopping, rebuilds_all=rebuilds_all)
     worker = StreamWorker(plan, connection, stopping, once=once, edits=edits)
     worker.delayed = delayed or worker.delayed
     worker.is_child = parent is not None

@@ -23,6 +23,8 @@ def run_summary(report: ProgramReport) -> str:
     ]
     if letters:
         parts.append(f"dead letters {_counts(letters)}")
+    if report.rounded_values:
+        parts.append(f"rounded values {report.rounded_values}")
     has_windows = any(table.window_ms or "window_end" in table.times for table in report.tables)
     has_empty_output = any(not report.records_out.get(topic) for topic in report.outputs)
     hint = "; open windows wait for the next run" if has_windows and has_empty_output else ""

@@ -124,6 +124,7 @@ class ProgramStatus:
             records_in=dict(session.fed),
             records_out=dict(session.written),
             dropped={reason: count for reason, count in session.dropped.items() if count},
+            rounded_values=worker.plan.rounding.count,
             errors=errors,
         )
 
@@ -151,6 +152,7 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
         errors=[error for report in reports for error in report.errors],
         restore=restore if restores else None,
         processes=processes,
+        rounded_values=sum(report.rounded_values for report in reports),
         **counters,
     )
 

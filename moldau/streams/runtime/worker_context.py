@@ -30,6 +30,7 @@ class ProgramContext:
     def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
         self.options, self.connection = split_settings(connection)
         self.plan = plan
+        plan.rounding.setting = self.options.rounding
         self.stopping = stopping
         self.once = once
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf

@@ -6,18 +6,21 @@ import pkgutil
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from sqlglot import exp
 
 from moldau.client.views.declaration import ViewDeclaration
-from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.plan import REORDER_ADVICE, ExecutionPlan
 from moldau.streams.dsl.replacing import move_step, remove_dead_ends
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import Step, checked_name, next_step_number, steps
+from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.binding.queries import Binder, NamedQuery
 from moldau.streams.sql.binding.row_order import ignore_final_order
+from moldau.streams.sql.nodes import Node
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.builder import build
 from moldau.streams.sql.steps.joins.asof import has_versions
@@ -54,6 +57,8 @@ class SqlProgram:
         self._is_zone_used = False
         self._unnamed_queries = 0
         self._reordered: dict[str, list[str]] = {}  # the texts of each query whose joins were rearranged
+        self._keys: dict[str, object] = {}
+        self._rounding = DecimalRounding()
         # `translate_again` needs the following.
         self._queries: list[CreateView | tuple[Statement, str, Stream]] = []
         self._step_numbers: set[int] = set()
@@ -68,7 +73,8 @@ class SqlProgram:
                 raise TypeError(f"tables[{name!r}] must be a stream or a table of the app, not {stream!r}")
             if self._streams.get(name) is not stream:
                 self._check_unused(name)
-                self._tables[name.lower()], self._streams[name] = StreamSource(stream, grace), stream
+                self._tables[name.lower()] = StreamSource(stream, grace, partial(self._rounding.admit, name))
+                self._streams[name] = stream
 
     def add_functions(self, functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]]) -> None:
         named = functions if isinstance(functions, Mapping) else {func.__name__: func for func in functions}
@@ -110,14 +116,19 @@ class SqlProgram:
         outdated = {step for _, step in steps(roots) if step.number in self._step_numbers}
         queries, self._queries = self._queries, []
         for query in queries:
+            first_step = next_step_number()
             if isinstance(query, CreateView):
                 self._tables[query.name.lower()] = self._view(query)
+                self._step_numbers.update(range(first_step, next_step_number()))
                 continue
             statement, name, result = query
             new = self._query(statement, name, is_file=False)
+            self._step_numbers.update(range(first_step, next_step_number()))
             if new._step.is_table != result._step.is_table:
-                raise SqlError(f"without its cross product, {name} is no longer a table: start with --rebuild-all")
+                raise SqlError(f"without its cross product, {name} is no longer a table: {REORDER_ADVICE}")
             move_step(result._step, new._step)
+            outdated.discard(result._step)
+        self._queries = queries  # The Python program still holds the streams of the first translation.
         for root in roots:
             remove_dead_ends(root, outdated)
 
@@ -128,6 +139,9 @@ class SqlProgram:
         plan.views = self._views
         plan.sql_texts = self._texts
         plan.reordered_queries = self._reordered
+        plan.written_order = self._in_written_order
+        plan.query_keys = dict(self._keys)
+        plan.rounding = self._rounding
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
         """Add one statement to the program. Return its stream if it is a query, and otherwise None."""
@@ -145,7 +159,8 @@ class SqlProgram:
             return self._query(statement, name, is_file=is_file)
         self._check_unused(statement.name)
         if isinstance(statement, CreateTable):
-            table = DeclaredTable(statement, self._app, self._scalars)
+            on_rounding = partial(self._rounding.admit, statement.name)
+            table = DeclaredTable(statement, self._app, self._scalars, on_rounding=on_rounding)
             self._topics.add_table(table)
             self._tables[statement.name.lower()] = table
         else:
@@ -172,9 +187,9 @@ class SqlProgram:
             Binder(translation, self._tables).derived_table(query, "", statement.columns)
             return NamedQuery(query, statement.columns, dict(self._tables))
         checked_name(statement.name, "a view")
-        relation, columns = self._translated(query, statement.columns, translation)
+        node, relation, columns = self._translated(query, statement.columns, translation)
         self._topics.add_view(statement, relation)
-        self._views.append(write_view(statement, relation, columns, translation))
+        self._views.append(write_view(statement, node, relation, columns, translation))
         self._finish(translation)
         source = ViewSource(relation, columns, translation.types)
         binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)
@@ -191,7 +206,8 @@ class SqlProgram:
         self._unnamed_queries += not name
         name = checked_name(name or f"query-{self._unnamed_queries}", "a query")
         translation = Translation(name, self._scalars, build)
-        stream = as_stream(*self._translated(query, (), translation), translation)
+        _, relation, columns = self._translated(query, (), translation)
+        stream = as_stream(relation, columns, translation)
         self._finish(translation)
         self._queries.append((statement, name, stream))
         return stream
@@ -206,15 +222,17 @@ class SqlProgram:
 
     def _translated(
         self, query: exp.Expr, names: Sequence[str], translation: Translation
-    ) -> tuple[Relation, dict[str, str]]:
-        """Translate a query into processing steps. Return its relation, and the field that holds each result column."""
+    ) -> tuple[Node, Relation, dict[str, str]]:
+        """Translate a query into processing steps. Return its plan, its relation, and the field of each column."""
         node, columns = Binder(translation, self._tables).derived_table(query, "", names)
         plan = node if translation.view in self._in_written_order else with_fewer_cross_products(node)
         if plan is not node:
             self._reordered[translation.view] = list(translation.texts)
             translation.texts.append("reordered")  # distinguishes its stored state from state in the order of FROM
         fields = {column.name: column.field for column in columns}
-        return translation.build(plan, fields.values()), fields
+        relation = translation.build(plan, fields.values())
+        self._keys[translation.view] = relation.key, relation.changes
+        return plan, relation, fields
 
     def _finish(self, translation: Translation) -> None:
         """Record the SQL texts of a translated query, and its first warning of each kind.

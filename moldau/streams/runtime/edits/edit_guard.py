@@ -13,14 +13,17 @@ from threading import Event
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.errors import error_text
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RebuildInterrupted, with_commands
+from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.report import EditReport, edit_report
+from moldau.streams.editing.severity import Severity
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.errors import StateMismatch, WriteFailed
@@ -95,7 +98,7 @@ class EditGuard:
 
             resources.report = report
             try:
-                manifest = self._editor.prepare(self._storage, self._mode, resources)
+                manifest = self._prepare_within_limits(resources)
                 self._rebuilds, self.forced_epoch = manifest.rebuilds, manifest.forced_epoch
             except RebuildInterrupted:
                 logger.warning("the rebuild was interrupted; the same command continues it")
@@ -113,6 +116,31 @@ class EditGuard:
         if on_accepted is not None:
             on_accepted()
         return True
+
+    def _prepare_within_limits(self, resources: ReplayResources) -> Manifest:
+        """Prepare the start, and return the manifest.
+
+        A program of version 0.4 has no changelogs for its functions' results. If the cluster's limits allow no new
+        topics, the unchanged program continues without them. The next start tries to create them again.
+        """
+        try:
+            return self._editor.prepare(self._storage, self._mode, resources)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.POLICY_VIOLATION:
+                raise
+            comparison = self._editor.compare(self._storage)
+            added = set(comparison.current.sent).difference(comparison.stored.sent)
+            missing = added - self._storage.existing(added)
+            if not missing or not comparison.progress or comparison.at_least(Severity.MEANING):
+                raise
+            logger.warning(
+                "cannot create %s (%s). When a row changes, later functions therefore run again on the old row. If any "
+                "of those functions is not deterministic, raise the limit, and start once with --rebuild-all",
+                ", ".join(sorted(missing)),
+                error_text(error),
+            )
+        self._program.plan.omit_sent(missing)
+        return self._editor.prepare(self._storage, self._mode, resources)
 
     def report(self, cluster: Admin) -> EditReport:
         """Report what each start option, such as `--rebuild`, would do with the stored state. Change nothing."""

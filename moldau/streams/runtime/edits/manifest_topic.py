@@ -28,12 +28,11 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, missing_permissions
 from moldau.client.errors import error_text
-from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.mirrors import HISTORY_GAP
-from moldau.streams.editing.manifest import Manifest, manifest_topic
+from moldau.streams.editing.manifest import Manifest, decode_manifest, manifest_topic
 from moldau.streams.errors import WriteFailed
 
 logger = logging.getLogger("moldau.streams")
@@ -87,7 +86,7 @@ class ManifestTopic:
         if manifest is not None and manifest.startswith(_GZIP_MAGIC):
             manifest = gzip.decompress(manifest)
         try:
-            return None if manifest is None else msgspec.json.decode(manifest, type=prepared(Manifest))
+            return None if manifest is None else decode_manifest(manifest)
         except msgspec.DecodeError as error:
             raise ConfigError(f"topic {self.name} has no valid manifest ({error}): delete that topic") from None
 

@@ -18,7 +18,7 @@ from moldau.security.acl import AclOperation
 from moldau.streams.columnar.serde import named_floats
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import TableUnavailable
-from moldau.streams.metrics import DROPPED_RECORDS, RECORDS, WATERMARK
+from moldau.streams.metrics import DROPPED_RECORDS, RECORDS, ROUNDED_VALUES, WATERMARK
 from moldau.streams.runtime.queries.peers import QueryPeers, QueryResponse
 from moldau.streams.runtime.queries.queried_tables import NUMBER, Row, Windowing, queried_tables
 from moldau.streams.runtime.queries.query_parameters import parse_query
@@ -161,7 +161,7 @@ def stream_metrics(
     others: Callable[[], Sequence[ProgramReport]] = tuple,
     watermarks: Callable[[], Mapping[str, int]] = dict,
 ) -> Gauges:
-    """Create a program's metrics: records read, records dropped, and watermarks.
+    """Create a program's metrics: records read, records dropped, values rounded, and watermarks.
 
     `others` returns the reports of the child processes. `watermarks` returns milliseconds by stage.
     """
@@ -181,10 +181,16 @@ def stream_metrics(
         running = engine()
         return totals("reason", dict(running.dropped) if running else {}, (report.dropped for report in others()))
 
+    def rounded() -> Iterator[Sample]:
+        running = engine()
+        own = running.plan.rounding.count if running else 0
+        yield Sample({"program": program}, own + sum(report.rounded_values for report in others()))
+
     def times() -> Iterator[Sample]:
         return (Sample({"program": program, "stage": stage}, time / 1000) for stage, time in watermarks().items())
 
     metrics.add(RECORDS, fed)
     metrics.add(DROPPED_RECORDS, dropped)
+    metrics.add(ROUNDED_VALUES, rounded)
     metrics.add(WATERMARK, times)
     return metrics

@@ -62,8 +62,12 @@ class SqlRows:
         form: str = JSON,
         key_form: str = JSON,
         schema: CachedSchema | None = None,
+        on_rounding: Callable[[str], None] = lambda _column: None,
     ) -> None:
-        """Generate the row class, and prepare a reader for each column."""
+        """Generate the row class, and prepare a reader for each column.
+
+        `on_rounding` is called with a column's name before one of its numbers is rounded. It may raise ValueError.
+        """
         self.schema = schema
         self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
         self.check_fields = FieldCheck(columns, key_columns)
@@ -81,7 +85,12 @@ class SqlRows:
         # registered schema, this applies to all columns, because the user has not chosen their scales.
         exact = key_columns if schema is None else columns
         self._readers = {
-            column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT, rounds=column not in exact)
+            column: value_reader(
+                kind,
+                zone,
+                has_json_text=form in _UNTYPED_TEXT,
+                on_rounding=None if column in exact else partial(on_rounding, column),
+            )
             for column, kind in columns.items()
         }
         self._key_readers = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
@@ -37,13 +37,14 @@ class StreamSource:
     The constructor raises SqlError if the values have no declared fields.
     """
 
-    def __init__(self, stream: Stream, grace: timedelta) -> None:
+    def __init__(self, stream: Stream, grace: timedelta, on_rounding: Callable[[str], None]) -> None:
         """Present a Python stream to SQL as a table, whose columns are the fields of the stream's values."""
         step = stream._step
         if not step.value.schema:
             raise SqlError("a stream of plain dicts has no columns: read it with value=YourClass, or select() fields")
         self._stream = stream
         self._grace = grace
+        self._on_rounding = on_rounding
         self._changes = _changes(step)
         annotations = {field.name: field.type for field in step.value.fields}
         self.columns = {name: sql_type(kind, annotations.get(name)) for name, kind in step.value.schema.items()}
@@ -79,7 +80,7 @@ class StreamSource:
         kinds = {column: value.schema[column] for column in columns}
         if not value.is_dict and all(kind.is_exact or kind in _CARRIED for kind in kinds.values()):
             return self._stream, {column: column for column in columns}
-        rows = SqlRows("Row", {column: self.columns[column] for column in columns})
+        rows = SqlRows("Row", {column: self.columns[column] for column in columns}, on_rounding=self._on_rounding)
 
         def convert(row: Any) -> Any:
             fields = value.as_dict(row)

@@ -64,11 +64,17 @@ class DeclaredTable:
     """
 
     def __init__(
-        self, statement: CreateTable, app: TopicReader, scalars: Scalars, schemas: SchemaCache | None = None
+        self,
+        statement: CreateTable,
+        app: TopicReader,
+        scalars: Scalars,
+        schemas: SchemaCache | None = None,
+        on_rounding: Callable[[str], None] = lambda _column: None,
     ) -> None:
         """Validate the statement's columns and options. Raise SqlError if they are not valid.
 
         If `schemas` is given, it is used instead of the registry in the app's settings.
+        See `SqlRows` for `on_rounding`.
         """
         computed = [column for column in statement.columns if column.value is not None]
         order = [column.name for column in statement.columns]
@@ -105,6 +111,7 @@ class DeclaredTable:
             form=JSON if has_decoded_json else form,
             key_form=self.options.get("key_format", JSON),
             schema=schema,
+            on_rounding=on_rounding,
         )
         self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
         self.computed = ComputedColumns(self.rows, scalars, self.clock_columns)

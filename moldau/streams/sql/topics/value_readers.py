@@ -11,7 +11,7 @@ import re
 import struct
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from decimal import ROUND_HALF_UP, Context, Decimal, DecimalException, Inexact, InvalidOperation
+from decimal import ROUND_HALF_UP, Context, Decimal, DecimalException, InvalidOperation
 from functools import lru_cache, partial
 from typing import Any, cast
 from uuid import UUID
@@ -26,6 +26,7 @@ from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.schemas.values import EPOCH
 from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.columnar.serde import named_floats
+from moldau.streams.dsl.values.rounding import TOO_MANY_PLACES
 from moldau.streams.sql.topics.intervals import clock_text, interval_of, parse_interval
 from moldau.streams.sql.values.types import (
     INTEGERS,
@@ -38,6 +39,7 @@ from moldau.streams.sql.values.types import (
 )
 
 ValueReader = Callable[[Any, ColumnType], Any]  # takes a value, and its type according to the record's schema
+OnRounding = Callable[[], None] | None
 
 INT64 = range(-(1 << 63), 1 << 63)
 
@@ -68,13 +70,16 @@ def integer_range(kind: DuckDBPyType) -> range:
     return range(1 << min(bits, 63)) if kind.id.startswith("u") else range(-(1 << bits - 1), 1 << bits - 1)
 
 
-def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False, rounds: bool = False) -> ValueReader:
+def value_reader(
+    kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False, on_rounding: OnRounding = None
+) -> ValueReader:
     """Return a function that validates a decoded value and converts it for the SQL type `kind`.
 
     `zone` applies to a TIMESTAMPTZ value that has no time zone. `has_json_text` means that JSON values arrive as
-    strings. `rounds` means that a number is rounded to the scale of its DECIMAL, instead of being rejected.
+    strings. `on_rounding` is called before a number is rounded to the scale of its DECIMAL, and may raise ValueError.
+    Without that function, such a number is rejected.
     """
-    reader_of = partial(value_reader, zone=zone, has_json_text=has_json_text, rounds=rounds)
+    reader_of = partial(value_reader, zone=zone, has_json_text=has_json_text, on_rounding=on_rounding)
     inner = {name: reader_of(member) for name, member in members(kind).items()}
     if kind.id in LISTS:
         return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
@@ -82,12 +87,12 @@ def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = Fals
         return partial(read_fields, inner)
     if kind.id == "map":
         return partial(_map, inner)
-    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone, rounds)
+    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone, on_rounding)
 
 
-def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, rounds: bool) -> ValueReader:
+def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding) -> ValueReader:
     """Return the reader for a scalar SQL type, with a fast path for values that need no conversion."""
-    read = partial(_scalar, _conversion(kind, zone, rounds), str(kind))
+    read = partial(_scalar, _conversion(kind, zone, on_rounding), str(kind))
     if kind.id in INTEGERS:
         bounds = integer_range(kind)
         low, high = bounds.start, bounds.stop
@@ -190,14 +195,14 @@ def _shown(value: Any) -> str:
     return f"{value!s:.60}" if isinstance(value, Decimal | date) else f"{value!r:.60}"
 
 
-def _conversion(kind: DuckDBPyType, zone: tzinfo, rounds: bool) -> Callable[[Any], Any]:
+def _conversion(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding) -> Callable[[Any], Any]:
     """Return the function that converts a non-null decoded value for a scalar SQL type."""
     if kind.id in (*INTEGERS, "null"):
         return partial(_integer, integer_range(kind))
     if kind.id == "decimal":
         precision, scale = precision_and_scale(kind)
-        context = Context(precision, ROUND_HALF_UP, traps=[InvalidOperation] if rounds else [InvalidOperation, Inexact])
-        return partial(_decimal, context, Decimal(1).scaleb(-scale))
+        context = Context(precision, ROUND_HALF_UP, traps=[InvalidOperation])
+        return partial(_decimal, context, Decimal(1).scaleb(-scale), on_rounding)
     if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
         if kind.id == "timestamp_ns":
             return _exact_timestamp
@@ -220,17 +225,20 @@ def _integer(bounds: range, value: Any) -> int:
     return int(number)
 
 
-def _decimal(context: Context, unit: Decimal, value: Any) -> Decimal:
-    """Convert a value to a Decimal with the scale of `unit`. Raise ValueError if `context` rejects it."""
+def _decimal(context: Context, unit: Decimal, on_rounding: OnRounding, value: Any) -> Decimal:
+    """Convert a value to a Decimal with the scale of `unit`. Raise ValueError if it does not fit."""
     number = Decimal(str(value))
     if not number.is_finite():
         raise ValueError("it is not finite")
     try:
-        return number.quantize(unit, context=context) or 0 * unit  # SQL has no negative zero
-    except Inexact:
-        raise ValueError("it has too many decimal places; declare the column with a larger scale") from None
+        rounded = number.quantize(unit, context=context) or 0 * unit  # SQL has no negative zero
     except DecimalException:
         raise ValueError("it has too many digits; declare the column as a larger DECIMAL, or as DOUBLE") from None
+    if rounded != number:
+        if on_rounding is None:
+            raise ValueError(TOO_MANY_PLACES)
+        on_rounding()
+    return rounded
 
 
 def _double(value: Any) -> float:

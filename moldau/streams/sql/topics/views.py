@@ -20,9 +20,11 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.dsl.windows import milliseconds
+from moldau.streams.sql.nodes import Node
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateView
+from moldau.streams.sql.topics.key_columns import key_columns
 from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
 from moldau.streams.sql.topics.results import QueryResult
 from moldau.streams.sql.topics.rows import SqlRows
@@ -99,7 +101,7 @@ class WrittenTopics:
 
 
 def write_view(
-    statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation
+    statement: CreateView, query: Node, relation: Relation, columns: Mapping[str, str], translation: Translation
 ) -> ViewDeclaration:
     """Add the steps that write a view's rows to its topic and keep them for queries. Return the view's declaration.
 
@@ -134,6 +136,7 @@ def write_view(
         format=options.get("format", JSON),
         has_row_keys=kind is ViewKind.UPDATING or (kind is ViewKind.WINDOWED and bool(relation.key)),
         key_format=options.get("key_format"),
+        key_parts=key_columns(query, relation.key or (), columns, translation.types),
     )
 
 

@@ -1,6 +1,9 @@
 """Rearranges joins so that each one has an equality between its sides, wherever the query's conditions allow that.
 
 There are no statistics about topics, so the order of FROM is changed only to remove a cross product.
+
+The order that this module returns is a public rule, because it defines a view's record key: see "Keys of joins" in
+docs/reference/sql/keys.md. Never tune it. An optimizer that runs joins in another order must still write this key.
 """
 
 from __future__ import annotations
