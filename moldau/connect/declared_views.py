@@ -22,6 +22,7 @@ class SinkView(NamedTuple):
         json_columns: The columns that hold nested JSON, under their names before the transforms.
         json_depths: The number of list dimensions of each field whose list items are JSON, such as 1 for `JSON[]`.
         keyless_kind: The kind of the view if its record keys do not identify its rows, and otherwise None.
+        key_parts: For each part of the record key, the fields that the view fills with the same value.
     """
 
     fields: Mapping[str, str] = {}
@@ -31,6 +32,7 @@ class SinkView(NamedTuple):
     json_columns: Sequence[str] = ()
     json_depths: Mapping[str, int] = {}
     keyless_kind: ViewKind | None = None
+    key_parts: Sequence[Sequence[str]] = ()
 
 
 NO_VIEW = SinkView()

@@ -97,6 +97,7 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     is_routed = routes.is_exact and not any(step.predicate for step in chain.steps)
     known = SinkView(fields, key, view.key_format is None, routes.route(view.topic) if is_routed else None)
     known = known._replace(keyless_kind=None if view.has_row_keys or view.key else view.kind)
+    known = known._replace(key_parts=_key_parts(view, chain))
     if view.format != "json":  # The other formats store JSON as text.
         return known
     # List the columns in which a string is always a plain JSON string. A struct or map with a VARCHAR member does not
@@ -104,6 +105,17 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     columns = [name for name, text in view.columns.items() if "JSON" in text and "VARCHAR" not in text]
     depths = {name: text.count("[") for name, text in fields.items() if text.startswith("JSON[")}
     return known._replace(json_columns=columns, json_depths=depths)
+
+
+def _key_parts(view: ViewDeclaration, chain: Chain) -> tuple[tuple[str, ...], ...]:
+    """Return the fields that hold each part of the record key, after renames. Return () if the key is transformed."""
+    parts = view.key_parts or tuple((column,) for column in view.key)
+    for step in chain.steps:
+        if step.transform.on_key or isinstance(step.transform, ValueToKey):
+            return ()
+        if isinstance(step.transform, ReplaceField) and not step.predicate:
+            parts = tuple(tuple(step.transform.without_schema(dict.fromkeys(columns))) for columns in parts)
+    return parts
 
 
 def _fields_after(step: Step, fields: dict[str, str]) -> dict[str, str]:

@@ -10,14 +10,14 @@ from typing import Any
 import msgspec
 import sqlalchemy as sa
 
-from moldau.connect.declared_views import NO_VIEW
+from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.snapshots.table_writers import source_of
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.connect.sql.sink.view_keys import check_view_key, key_advice
+from moldau.connect.sql.sink.view_keys import check_view_key, key_advice, matched_key_fields
 from moldau.connect.sql.values import text_of
 from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
@@ -27,6 +27,7 @@ _REGROUPED = "If a program's group_by was edited, the topic mixes old and new ke
 # A stream program writes \N for a null key, and adds a backslash to a real key that looks like this marker.
 _NULL_GROUP = re.compile(r"\\+N")
 _WITHOUT_NULL = "If the record is from a SQL view, replace the NULL with coalesce(), and write the view to a new topic"
+_MIXED_KEYS = "its key is not its view's current key, so the topic mixes old and new keys: use a new topic and table"
 _NO_FIELDS = "its value has no fields; check that value.converter matches the topic's format"
 
 _decode_json = msgspec.json.Decoder(float_hook=exact_number).decode
@@ -56,7 +57,9 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
         }
     if options.is_written is not None:
         fields = {
-            name: value for name, value in fields.items() if name in key or options.is_written(record.topic, name)
+            name: value
+            for name, value in fields.items()
+            if name in key or name in options.pk_fields or options.is_written(record.topic, name)
         }
     if options.pk_mode == "record_key" and (view := options.view_of(record)) is not NO_VIEW:
         check_view_key(options, view, key, fields)
@@ -119,6 +122,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if part is None:
         advice = "; moldau.keyless.tables=skip skips such tables" * (mode == "record_key" and any(source_of(record)))
         raise ValueError(f"the record has no {which}, but {options.names.pk_mode} uses it as the primary key{advice}")
+    if names and (view := options.view_of(record)).key_parts and (matched := matched_key_fields(options, view)):
+        names, part = _view_key(record, view, matched, names)
     if not isinstance(part, dict):
         if mode == "record_value":
             raise ValueError(_NO_FIELDS)
@@ -135,6 +140,27 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
         advice = f". {_WITHOUT_NULL}" if mode == "record_key" and not isinstance(record.key, dict) else ""
         raise ValueError(f"its {which} has no {missing}, but the primary key needs that field{advice}")
     return key
+
+
+def _view_key(
+    record: SinkRecord, view: SinkView, matched: Sequence[str], pk_fields: Sequence[str]
+) -> tuple[Sequence[str], Any]:
+    """Return the fields that identify a view's row, and the record key from which to read them.
+
+    `matched` has the sink's field for each part of the view's key. Raise ValueError if the record has an earlier key.
+    """
+    key = record.key
+    if view.has_plain_key and not isinstance(key, dict):
+        if len(matched) == 1 < len(pk_fields) and key_replaces_its_part(record, matched[0]):
+            raise ValueError(_MIXED_KEYS)
+        return matched, key
+    if view.has_plain_key or not isinstance(key, dict):  # The converter has not split the key into its parts.
+        return pk_fields, key
+    if len(matched) == len(pk_fields) and key.keys() >= set(pk_fields):
+        return pk_fields, key
+    if len(key) != len(matched) or (view.key and list(key) != list(view.key)):
+        raise ValueError(_MIXED_KEYS)
+    return matched, dict(zip(matched, key.values(), strict=True))
 
 
 def _check_null_group(key: str, value: Any, column: str) -> None:

@@ -56,6 +56,7 @@ from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types, Unus
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
 from moldau.connect.sql.sink.view_columns import declared_types, view_column, view_readers
+from moldau.connect.sql.sink.view_keys import matched_key_fields
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
 from moldau.core.base.log_limiter import LogLimiter
@@ -467,8 +468,13 @@ class RowWriter:
                 "the table %s is created at offset %d of %s. If it was dropped, it lacks its earlier rows: %s",
                 *(name, records[0].offset, records[0].origin.topic, READ_AGAIN),
             )
-        table = self._tables.fitted(name, required, keys, types_of, fill)
-        if view.has_plain_key and keys == tuple(view.key) and options.pk_mode == "record_key" and not options.pk_fields:
+        primary_key = options.pk_fields if matched_key_fields(options, view) else keys
+        table = self._tables.fitted(name, required, primary_key, types_of, fill)
+        if self._extends_view_key(table, view, keys):
+            by_lookup = True
+        elif (
+            view.has_plain_key and keys == tuple(view.key) and options.pk_mode == "record_key" and not options.pk_fields
+        ):
             self._require_key(table, keys)
         if self._replica.is_captured:  # Avoid a second warning about the new table.
             self._tables.new_tables.discard(name)
@@ -522,6 +528,20 @@ class RowWriter:
             self._generated.compare(table, with_generated, *self._keys(table, keys, with_generated))
         if self.on_written is not None and (stored := [change for change in read if change.fields is not None]):
             self.on_written(table, *self._keys(table, keys, stored))
+
+    def _extends_view_key(self, table: SqlTable, view: SinkView, keys: Sequence[str]) -> bool:
+        """Return whether the sink's primary key has further columns of a materialized view, besides the view's `keys`.
+
+        An upsert would then add a second row when one of those columns changes. Without `pk.fields`, the sink's primary
+        key is the table's.
+        """
+        options = self._options
+        if not view.key_parts or options.pk_mode != "record_key":
+            return False
+        if options.pk_fields:
+            return set(keys) < set(options.pk_fields)
+        key_columns = set(map(table.column, keys))
+        return key_columns < self.primary_keys.of(table) <= set(map(table.column, view.fields))
 
     def _require_key(self, table: SqlTable, keys: Sequence[str]) -> None:
         """Raise UnusableTable if the table's primary key differs from the key of the materialized view that fills it.

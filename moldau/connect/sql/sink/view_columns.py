@@ -17,6 +17,7 @@ from moldau.connect.declared_views import UNKNOWN, SinkView, is_nested
 from moldau.connect.sql.database import SqlTable
 from moldau.connect.sql.sink.debezium_types import Reader
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.view_keys import matched_key_fields
 from moldau.connect.sql.values import ColumnKind
 
 _DECIMAL = re.compile(r"DECIMAL\(\d+, ?(\d\d?)\)")
@@ -43,8 +44,10 @@ def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str
     types = {name: text for name, text in view.fields.items() if name in options.pk_fields or is_written(topic, name)}
     if view.fields and options.pk_mode == "record_key":  # The parts of the record key replace the value's fields.
         names, parts = options.pk_fields or view.key, view.key
+        if matched_key_fields(options, view) not in ([], list(names)):
+            parts = view.fields
         # Match the configured key columns to the parts of the key by position.
-        if view.has_plain_key and set(names) != parts.keys():
+        elif view.has_plain_key and set(names) != parts.keys():
             parts = dict(zip(names, parts.values(), strict=True)) if len(names) == len(parts) else {}
         elif not view.has_plain_key and len(options.pk_fields) == 1:
             parts = {}  # Depending on key.converter, the column may get the whole key as text.

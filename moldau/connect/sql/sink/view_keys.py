@@ -1,4 +1,9 @@
-"""Checks that the record keys of a materialized view fit the sink's primary key, and advises other settings."""
+"""Matches the record keys of a materialized view to the sink's primary key, or advises other settings.
+
+A primary key may consist of any columns of the view that include its key. Rows are always found by the view's key,
+because a tombstone has no other columns. Fewer columns are not enough, even if they are unique: the records of one
+table row would be in several partitions, and an outdated record could overwrite or delete that row.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +19,33 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.values import text_of
 
 
+def matched_key_fields(options: SinkOptions, view: SinkView) -> list[str]:
+    """Return the field of `pk.fields` that holds each part of a view's record key.
+
+    Return an empty list unless `pk.fields` names only columns of the view, and has a column for each part.
+    """
+    if options.pk_mode != "record_key" or not all(map(view.fields.__contains__, options.pk_fields)):
+        return []
+    names: list[str] = []
+    for columns in view.key_parts:
+        if not (candidates := [name for name in options.pk_fields if name in columns]):
+            return []
+        names.append(min(candidates, key=names.count))  # Two parts share a field only if no other field fits.
+    return names
+
+
 def check_view_key(options: SinkOptions, view: SinkView, key: Mapping[str, Any], row: Mapping[str, Any]) -> None:
     """Raise ValueError if a part of the record key would overwrite a column of the row with a different value."""
     if list(key) == list(view.key) and WHOLE_KEY not in key:
         return
-    for name, part in key.items():
+    key_parts = view.key_parts if view.has_plain_key and len(view.key_parts) == len(key) else [()] * len(key)
+    for (name, part), columns in zip(key.items(), key_parts, strict=True):
+        # The part's own column may differ in spelling, or because a transform has converted it.
+        if name in columns:
+            continue
+        # An append-only view passes its input's key on. That key may supply a field that the input's values lack.
+        if view.keyless_kind is ViewKind.APPEND_ONLY and row.get(name) is None:
+            continue
         # A binary key cannot be compared, because the JSON value has the same bytes as Base64 text.
         if name not in row or row[name] == part or isinstance(part, bytes):
             continue
