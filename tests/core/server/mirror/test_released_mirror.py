@@ -1,0 +1,86 @@
+"""A mirror that an earlier release created continues with today's code."""
+
+from contextlib import contextmanager
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from moldau.client.config import Connection
+from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
+from tests.support.cli.commands import Commands
+from tests.support.mirrors import promote_mirror, wait_until_caught_up
+from tests.support.samples import KEEP_OFFSETS, unpack_sample
+from tests.support.workloads.producer_load import committed_offsets, read_all
+
+pytestmark = pytest.mark.slow
+
+STORED_ADDRESS = "source.invalid:9092"
+SETTINGS = {
+    **SMALL_INTERNAL_TOPICS,
+    **KEEP_OFFSETS,
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS;User:mirror",
+}
+SOURCE_SETTINGS = SETTINGS | {
+    "listeners": "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config": (
+        'org.apache.kafka.common.security.plain.PlainLoginModule required user_mirror="sample";'
+    ),
+}
+
+
+@contextmanager
+def sites(directory):
+    """Run the source and the copy, and yield their addresses.
+
+    A stored login is valid only for the stored address. So that address is resolved to the source's present port.
+    """
+
+    def resolve(_setting, address):
+        assert address == STORED_ADDRESS
+        return source.host, source.broker.endpoints[1].port
+
+    with (
+        InProcessBroker(directory / "source", SOURCE_SETTINGS, files=UnsyncedFiles()) as source,
+        mock.patch("moldau.core.server.mirror.source.parse_address", resolve),
+        InProcessBroker(directory / "copy", SETTINGS, files=UnsyncedFiles()) as copy,
+    ):
+        yield f"{source.host}:{source.port}", f"{copy.host}:{copy.port}"
+
+
+def produce(bootstrap, value, partition):
+    """Write a record to `orders`. Return the name of the error, or None."""
+    errors = []
+    producer = Connection.build(bootstrap, "").producer({"enable.idempotence": False})
+    producer.produce("orders", value, partition=partition, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0
+    return errors[0] and errors[0].name()
+
+
+def test_a_mirror_of_0_5_continues_and_is_promoted(tmp_path, capsys):
+    """Two brokers of release 0.5 (8e0d02014) wrote the sample. The mirror's login is encrypted with the key file.
+
+    It had copied four records in two partitions of `orders`, the offsets of the group `billing` at their ends, and an
+    ACL for Ann. Bob's ACL was created at the copy.
+    """
+    unpack_sample(Path(__file__).with_name("mirror_8e0d02014.tar.xz"), tmp_path)
+    with sites(tmp_path) as (source, copy):
+        at_source = Commands(source, capsys)
+        assert committed_offsets(copy, "orders", "billing", 2) == {0: 2, 1: 2}
+        assert produce(copy, b"too early", 0) == "POLICY_VIOLATION"
+        assert produce(source, b"mirrored", 0) is None
+        # The mirror moves an offset back, or deletes an ACL, only if it has stored that it copied them.
+        at_source("group reset billing --topic orders --to 1 --yes")
+        at_source("acl delete --principal User:ann --yes")
+        wait_until_caught_up(copy)
+        promote_mirror(copy)
+        assert produce(copy, b"promoted", 1) is None
+        assert read_all(copy, "orders", 2) == {
+            0: [(0, b"order-0"), (1, b"order-2"), (2, b"mirrored")],
+            1: [(0, b"order-1"), (1, b"order-3"), (2, b"promoted")],
+        }
+        assert committed_offsets(copy, "orders", "billing", 2) == {0: 1, 1: 1}
+        assert [acl["principal"] for acl in Commands(copy, capsys).json("acl list")] == ["User:bob"]
