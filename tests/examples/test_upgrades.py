@@ -1,4 +1,7 @@
-"""Each example of each release runs with that release. Then its files and its data continue with today's code."""
+"""Each example of each release runs with that release. Then its files and its data continue with today's code.
+
+The examples of the last release also run with today's code alone, without stored data.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from copy import copy
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -29,13 +33,13 @@ from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.fake_search import FakeSearch
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
 from tests.support.apps.postgresql import PostgreSQL
-from tests.support.apps.released_examples import Version, versions_of
+from tests.support.apps.released_examples import Version, examples_of, has_changed_since, versions_of
 from tests.support.apps.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client_for, download
 from tests.support.apps.web_server import WebServer
-from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY, source_of
+from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.requirements import need
+from tests.support.requirements import need, unavailable
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
@@ -293,51 +297,62 @@ def worker_pool(old: Version, today: Version, directory: Path) -> None:
     assert work(today, jobs[1], "..") == [b".", b".."]
 
 
-SCENARIOS: dict[tuple[str, str], Callable[[Version, Version, Path], None]] = {
+Scenario = Callable[[Version, Version, Path], None]
+SCENARIOS: dict[str, Scenario] = {
+    "clickstream": clickstream,
+    "container_search": container_search,
+    "database_replica": database_replica,
+    "flask_accounts": flask_accounts,
+    "log_pipeline": log_pipeline,
+    "nginx_alerts": nginx_alerts,
+    "orders": orders_platform,
+    "revenue": revenue,
+    "secured": secured_tenants,
+    "syslog_archive": syslog_archive,
+    "worker_pool": worker_pool,
+}
+# These releases had a different program under the same name.
+EARLIER_SCENARIOS: dict[tuple[str, str], Scenario] = {
     ("e63c651", "secured"): secured_broker,
-    ("e7dcdba1", "clickstream"): clickstream,
-    ("e7dcdba1", "log_pipeline"): log_pipeline,
     ("e7dcdba1", "orders"): orders_service,
     ("e7dcdba1", "secured"): secured_broker,
-    ("bfc23334", "clickstream"): clickstream,
-    ("bfc23334", "container_search"): container_search,
-    ("bfc23334", "database_replica"): database_replica,
-    ("bfc23334", "flask_accounts"): flask_accounts,
-    ("bfc23334", "log_pipeline"): log_pipeline,
-    ("bfc23334", "nginx_alerts"): nginx_alerts,
-    ("bfc23334", "orders"): orders_platform,
-    ("bfc23334", "secured"): secured_tenants,
-    ("bfc23334", "syslog_archive"): syslog_archive,
-    ("02a73a0ec", "clickstream"): clickstream,
-    ("02a73a0ec", "container_search"): container_search,
-    ("02a73a0ec", "database_replica"): database_replica,
-    ("02a73a0ec", "flask_accounts"): flask_accounts,
-    ("02a73a0ec", "log_pipeline"): log_pipeline,
-    ("02a73a0ec", "nginx_alerts"): nginx_alerts,
-    ("02a73a0ec", "orders"): orders_platform,
-    ("02a73a0ec", "revenue"): revenue,
-    ("02a73a0ec", "secured"): secured_tenants,
-    ("02a73a0ec", "syslog_archive"): syslog_archive,
-    ("02a73a0ec", "worker_pool"): worker_pool,
 }
-
-
+RELEASED_EXAMPLES = [(release, example) for release in RELEASES for example in examples_of(release)]
 # It continues a platform's state, an event store, its keys, a view, a subscription and a process manager.
 IN_TEST_ALL = (RELEASES[-1], "orders")
 
 
+def scenario_of(release: str, example: str) -> Scenario:
+    return EARLIER_SCENARIOS.get((release, example)) or SCENARIOS[example]
+
+
 @pytest.mark.parametrize(
     ("release", "example"),
-    [pytest.param(*case, marks=() if case == IN_TEST_ALL else pytest.mark.prove) for case in SCENARIOS],
+    [pytest.param(*case, marks=() if case == IN_TEST_ALL else pytest.mark.prove) for case in RELEASED_EXAMPLES],
 )
 def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: str, example: str) -> None:
-    SCENARIOS[release, example](*versions_of(release, example, tmp_path), tmp_path)
+    scenario_of(release, example)(*versions_of(release, example, tmp_path), tmp_path)
 
 
-def test_every_example_of_every_release_has_a_scenario(tmp_path: Path) -> None:
-    folders = {release: source_of(release, tmp_path, "examples") / "examples" for release in RELEASES}
-    examples = {(release, path.name) for release in RELEASES for path in folders[release].iterdir() if path.is_dir()}
-    assert examples == SCENARIOS.keys()
+@pytest.mark.parametrize("example", examples_of(RELEASES[-1]))
+def test_an_example_of_the_last_release_is_unchanged_or_runs_from_scratch(tmp_path: Path, example: str) -> None:
+    """Today's package takes both parts of the scenario. An unchanged example runs in its own test file instead."""
+    if has_changed_since(RELEASES[-1], example):
+        _, today = versions_of(RELEASES[-1], example, tmp_path)
+        scenario_of(RELEASES[-1], example)(copy(today), today, tmp_path)
+
+
+def test_each_of_todays_examples_has_a_scenario_and_a_test_in_test_all() -> None:
+    for platform_file in (REPOSITORY / "examples").glob("*/platform.toml"):
+        example = platform_file.parent.name
+        assert example in SCENARIOS
+        assert "pytest.mark.external" in Path(__file__).with_name(f"test_{example}.py").read_text()
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_examples_of_each_release_are_found(release: str) -> None:
+    if not examples_of(release):
+        unavailable(f"the examples of commit {release}, which `git fetch --unshallow` adds to a shallow clone")
 
 
 @pytest.mark.parametrize("release", [RELEASES[1], *only_in_prove(*RELEASES[2:])])  # the first had no connectors

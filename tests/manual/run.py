@@ -13,7 +13,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from tools.manual.pages import ROOT
+from tools.manual.pages import DOCS, ROOT
 
 
 def isolated(*command):
@@ -23,7 +23,8 @@ def isolated(*command):
     return ["unshare", *user, "--net", "sh", "-c", script, "-", *command]
 
 
-def run_isolated(page, *flags, **popen_arguments):
+def run_isolated(page, *flags, docs=DOCS, **popen_arguments):
+    """Run a page in a new process. `docs` is the folder of the manual that the page belongs to."""
     with tempfile.TemporaryDirectory(prefix="moldau-manual-", ignore_cleanup_errors=True) as folder:
         home = Path(folder) / "home"
         home.mkdir()
@@ -33,7 +34,7 @@ def run_isolated(page, *flags, **popen_arguments):
             "LANG": "C.UTF-8",
             "TZ": "UTC",
             "POLARS_MAX_THREADS": "1",
-            "REPOSITORY": str(ROOT),
+            "MANUAL_FOLDER": str(docs),
         } | {name: os.environ[name] for name in ("SAMPLE_TIMEOUT", "REQUIRE_PEERS") if name in os.environ}
         command = isolated(sys.executable, "-m", "tests.manual.run", str(page), "--inside", *flags)
         with subprocess.Popen(command, cwd=ROOT, env=environment, **popen_arguments) as process:

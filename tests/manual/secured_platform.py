@@ -11,13 +11,14 @@ from tests.support.brokers.in_process import InProcessBroker
 from tools.manual.pages import DOCS
 
 ADDRESS = "127.0.0.1:9093"
+SECURITY_PAGE = "security/index.md"
 FILE = re.compile(r'^```\w+ title="([^"]+)"\n(.*?)^```', re.DOTALL | re.MULTILINE)
 
 
 @contextmanager
-def secured_platform(folder, address=ADDRESS, more_settings=None):
+def secured_platform(folder, address=ADDRESS, more_settings=None, docs=DOCS):
     """Create the page's certificates and the operator's login in `folder`, and run its broker in this process."""
-    files = dict(FILE.findall((DOCS / "security" / "index.md").read_text().replace(ADDRESS, address)))
+    files = dict(FILE.findall((docs / SECURITY_PAGE).read_text().replace(ADDRESS, address)))
     login = files["operator.properties"]
     (folder / "operator.properties").write_text(login)
     with chdir(folder):

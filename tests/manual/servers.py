@@ -32,7 +32,7 @@ def secured():
     from tests.manual.secured_platform import secured_platform
 
     os.environ["MOLDAU_COMMAND_CONFIG"] = "operator.properties"  # as commands would find in the folder of `moldau up`
-    return secured_platform(Path.cwd())
+    return secured_platform(Path.cwd(), docs=Path(os.environ["MANUAL_FOLDER"]))
 
 
 def opensearch():

@@ -6,6 +6,7 @@ import re
 import click
 import pytest
 
+from tests.support.brokers.earlier_releases import RELEASES
 from tools.manual.commands import command_reference
 from tools.manual.docstrings import as_markdown
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
@@ -35,7 +36,7 @@ def test_the_manual_names_no_test_files():
 
 
 def test_only_the_table_of_versions_has_commit_hashes():
-    assert mentions("e63c651|e7dcdba|bfc2333|02a73a0") == {"docs/versions.md"}
+    assert mentions("|".join(commit[:7] for commit in RELEASES)) == {"docs/versions.md"}
 
 
 @pytest.mark.external

@@ -9,16 +9,16 @@ from tests.manual.reader import patched, samples_of
 from tests.manual.run import isolated, run_isolated
 from tests.manual.shell import missing_line
 from tests.support import requirements
-from tools.manual.pages import ROOT, manual_pages
+from tools.manual.pages import DOCS, ROOT, manual_pages
 
 PAGES = [page for page in (ROOT / "README.md", *manual_pages()) if samples_of(page)]
 
 
-def follow(page):
+def follow(page, docs=DOCS):
     requirements.need("unshare")
     if subprocess.run(isolated("true"), capture_output=True).returncode:
         requirements.unavailable("network namespaces")
-    done = run_isolated(page, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = run_isolated(page, docs=docs, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if done.returncode and requirements.MISSING in done.stdout:
         requirements.unavailable(done.stdout.rpartition(requirements.MISSING)[2].strip())
     return done

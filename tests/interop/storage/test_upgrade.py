@@ -14,10 +14,10 @@ from moldau.cli.main import run
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.cluster import Cluster
-from tests.support.brokers.earlier_releases import source_of
+from tests.support.brokers.earlier_releases import RELEASES, source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.threaded_broker import ThreadedBroker
-from tests.support.scale import proving
+from tests.support.scale import only_in_prove, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
@@ -104,8 +104,9 @@ def wait_for_more(producer: IdempotentProducer) -> None:
 
 
 @pytest.mark.external
-def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path) -> None:
-    old = source_of(CLUSTER, tmp_path)
+@pytest.mark.parametrize("commit", [CLUSTER, *only_in_prove(RELEASES[-1])])
+def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path, commit: str) -> None:
+    old = source_of(commit, tmp_path)
     cluster = Cluster(tmp_path, {"min.insync.replicas": "2", "offsets.topic.num.partitions": "3"})
     earlier = dict(cluster.nodes)
     for node in earlier.values():

@@ -1,4 +1,4 @@
-"""A program of release 0.4 continues from its state and its repartition topics, without its consumed input."""
+"""A program of an earlier release continues from its state and its repartition topics, without its consumed input."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from tests.streams.brokers import small_broker
-from tests.support.brokers.earlier_releases import REPOSITORY, source_of
+from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY, source_of
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -108,7 +109,9 @@ def waiting_records(connection: Connection, admin: Admin) -> dict[str, int]:
         }
 
 
-def test_joins_of_captured_tables_continue_after_a_kill_of_release_0_4(tmp_path: Path) -> None:
+# Release 0.4 (02a73a0ec) was the first with SQL views, and its joins must be converted.
+@pytest.mark.parametrize("release", ["02a73a0ec", *only_in_prove(*RELEASES[4:-1]), RELEASES[-1]])
+def test_joins_of_captured_tables_continue_after_a_kill_of_an_earlier_release(tmp_path: Path, release: str) -> None:
     (tmp_path / "shop.py").write_text(PROGRAM)
     inputs = [*SIZES, *(f"python-{table}" for table in SIZES)]
     with small_broker(tmp_path / "broker") as broker:
@@ -118,7 +121,7 @@ def test_joins_of_captured_tables_continue_after_a_kill_of_release_0_4(tmp_path:
         shop, admin = Shop(connection), Admin(connection)
         command = [sys.executable, str(tmp_path / "shop.py"), connection.bootstrap]
         environment = os.environ | {"XDG_STATE_HOME": str(tmp_path), "PYTHONPATH": str(REPOSITORY)}
-        released = environment | {"PYTHONPATH": str(source_of("02a73a0ec", tmp_path))}
+        released = environment | {"PYTHONPATH": str(source_of(release, tmp_path))}
 
         shop.change(1)
         with subprocess.Popen([*command, "old"], 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=released) as old:

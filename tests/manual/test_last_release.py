@@ -1,0 +1,134 @@
+"""The samples in the last release's manual run with today's package.
+
+`make test-all` checks the pages with Python samples, and `make prove` checks all pages. If one of today's pages has the
+same samples, its run in `test_samples.py` counts for both.
+"""
+
+import re
+import subprocess
+
+import pytest
+
+import moldau
+from tests.manual.corrections import CORRECTIONS
+from tests.manual.reader import samples_of
+from tests.manual.secured_platform import FILE, SECURITY_PAGE
+from tests.manual.shell import commands_of
+from tests.manual.test_samples import PAGES, follow
+from tests.support.brokers.earlier_releases import RELEASES, source_of
+from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT
+
+pytestmark = pytest.mark.external
+
+RELEASE = RELEASES[-1]
+
+
+def released_pages_with(text):
+    """Return the paths of the release's pages that contain `text`. A checkout without its history has none."""
+    paths = ["README.md", "docs/*.md", ":!docs/internals", *(f":!{page.relative_to(ROOT)}" for page in PRINTED_PAGES)]
+    command = ["git", "grep", "--files-with-matches", "--fixed-strings", text, RELEASE, "--", *paths]
+    listing = subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout
+    return [line.removeprefix(f"{RELEASE}:") for line in listing.splitlines()]
+
+
+RELEASED_PAGES = released_pages_with("```")
+PYTHON_PAGES = released_pages_with("```python")
+
+
+def runnable_content(page, docs):
+    """Return all that a run of a page takes from the manual: its blocks, its directives and its server's files."""
+    samples = [sample.parsed for sample in samples_of(page)]
+    needs_secured = any(re.match(r"needs .*\bsecured\b", sample.get("arguments", "")) for sample in samples)
+    return samples, FILE.findall((docs / SECURITY_PAGE).read_text()) if needs_secured else []
+
+
+def inputs_of(page):
+    """Return a page's blocks and directives, without the output that they show."""
+    inputs = []
+    for sample in samples_of(page):
+        if sample.parsed.get("language") == "console":
+            inputs += [command.text for command in commands_of(sample.parsed["source"])]
+        elif sample.parsed.get("title") != "Output":
+            inputs.append(sample.parsed)
+    return inputs
+
+
+def correct_output(page, released_text, todays_text):
+    """Replace a text in the output that a page shows."""
+    text = page.read_text()
+    assert released_text in text, f"{page} does not show {released_text!r}"
+    inputs = inputs_of(page)
+    page.write_text(text.replace(released_text, todays_text))
+    assert inputs_of(page) == inputs, f"the correction of {released_text!r} changes what {page} runs"
+
+
+@pytest.fixture(scope="module")
+def released_root(tmp_path_factory):
+    """Return a copy of the release whose pages have the corrections and today's version number."""
+    root = source_of(RELEASE, tmp_path_factory.mktemp("released"), "README.md", "docs")
+    for correction in CORRECTIONS:
+        if correction.release == RELEASE:
+            correct_output(root / correction.page, correction.released_text, correction.todays_text)
+    version = re.search(r'__version__ = "(.+)"', (root / "moldau" / "__init__.py").read_text())[1]
+    for path in RELEASED_PAGES:
+        page = root / path
+        page.write_text(re.sub(rf"(?<=moldau[ :]){re.escape(version)}\b", moldau.__version__, page.read_text()))
+    return root
+
+
+@pytest.fixture(scope="module")
+def todays_contents():
+    return [runnable_content(page, DOCS) for page in PAGES]
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    "path", [pytest.param(path, marks=() if path in PYTHON_PAGES else pytest.mark.prove) for path in RELEASED_PAGES]
+)
+def test_the_released_samples_are_unchanged_or_run_as_shown(released_root, todays_contents, path):
+    page = released_root / path
+    docs = released_root / "docs"
+    if samples_of(page) and runnable_content(page, docs) not in todays_contents:
+        done = follow(page, docs)
+        advice = f"A sample of release {RELEASE} fails. Fix the package, or see tests/manual/corrections.py."
+        assert done.returncode == 0, f"{advice}\n{done.stdout}"
+
+
+def test_the_released_pages_are_found(released_root):
+    assert PYTHON_PAGES
+    assert all((released_root / path).exists() for path in PYTHON_PAGES)
+
+
+PAGE = """Some prose.
+<!-- test: needs broker -->
+```console
+$ echo typed
+shown
+```
+```python title="shop.py"
+saved = 1
+```
+```text title="Output"
+printed
+```
+"""
+
+
+@pytest.mark.parametrize("word", ["prose", "broker", "typed", "shown", "shop", "saved", "printed"])
+def test_only_an_edit_of_prose_leaves_the_samples_unchanged(tmp_path, word):
+    page = tmp_path / "page.md"
+    page.write_text(PAGE)
+    content = runnable_content(page, DOCS)
+    page.write_text("# A new heading\n" + PAGE.replace(word, "edited"))
+    assert (runnable_content(page, DOCS) == content) == (word == "prose")
+
+
+@pytest.mark.parametrize("word", ["broker", "typed", "saved"])
+def test_a_correction_changes_only_output(tmp_path, word):
+    page = tmp_path / "page.md"
+    page.write_text(PAGE)
+    correct_output(page, "shown", "edited")
+    correct_output(page, "printed", "edited")
+    assert page.read_text().count("edited") == 2
+    with pytest.raises(AssertionError, match="changes what"):
+        correct_output(page, word, "edited")
