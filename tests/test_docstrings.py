@@ -9,8 +9,15 @@ import sys
 
 import pytest
 
-from tests.support.public_objects import MODULES, NOT_CONSTRUCTED, PACKAGES, is_fixture, members, public_objects
-from tests.support.public_surface import exported
+from tests.support.public_objects import (
+    MODULES,
+    NOT_CONSTRUCTED,
+    PACKAGES,
+    exported,
+    is_fixture,
+    members,
+    public_objects,
+)
 
 
 def sections(docstring):

@@ -6,8 +6,6 @@ import inspect
 import re
 import sys
 
-from tests.support.public_surface import exported
-
 PACKAGES = ("moldau.streams", "moldau.sql", "moldau.eventstore", "moldau.connect", "moldau.testing")
 MODULES = (
     *PACKAGES,
@@ -28,6 +26,13 @@ UNANNOTATED = {
 }
 INTERNAL = "For internal use."  # what such a member returns is not public
 NOT_CONSTRUCTED = "Do not create it directly"  # the arguments of such a class are not public
+
+
+def exported(module):
+    if hasattr(module, "__all__"):
+        return module.__all__
+    own = [name for name, value in vars(module).items() if getattr(value, "__module__", None) == module.__name__]
+    return [name for name in own if not name.startswith("_")]
 
 
 def members(cls):
