@@ -13,8 +13,8 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-run setup-check setup-docs setup-prove run lint check check-changed test test-all test-external
-.PHONY: prove bench docs reference dist clean
+.PHONY: help setup setup-run setup-test setup-check setup-docs setup-prove run lint check check-changed
+.PHONY: test test-all test-slow test-external prove bench docs reference dist clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -22,39 +22,44 @@ help: ## list the targets
 setup: ## what `make test-all` needs: Python and system packages, Apache Kafka, clients in other languages
 	@$(STAGE) setup tools/setup.sh test-all
 
-setup-run setup-check setup-docs setup-prove: setup-%:
+setup-run setup-test setup-check setup-docs setup-prove: setup-%:
 	@tools/setup.sh $*
 
 run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, ARGS=flags of `moldau up`)
 	@exec $(VENV_PYTHON) tools/run.py '$(FOR)' $(ARGS)
 
-lint: setup-check
-	@.venv/bin/ruff check
+lint: setup-test
+	@.venv/bin/ruff check --quiet
 	@.venv/bin/ruff format --check --quiet
-	@$(STAGE) layers .venv/bin/lint-imports
+	@report=$$(.venv/bin/lint-imports) || { echo "$$report"; exit 1; }
 
-check: lint ## style, layers, types and unit tests
-	@$(STAGE) check $(RUN_TESTS) unit --beside '$(MYPY)'
+check: setup-check lint ## style, layers, types and unit tests
+ifeq ($(filter test-all,$(MAKECMDGOALS)),) # test-all runs the same
+	@$(RUN_TESTS) unit --beside '$(MYPY)'
+endif
 	@$(VENV_PYTHON) tools/sizes.py
 
 SINCE ?= HEAD
-check-changed: lint ## the same, with only the tests that uncommitted changes can affect (SINCE=COMMIT for more)
-	@$(STAGE) check-changed $(RUN_TESTS) unit --beside '$(MYPY)' --changed-since '$(SINCE)'
+check-changed: setup-check lint ## the same, with only the tests that uncommitted changes can affect (SINCE=COMMIT for more)
+	@$(RUN_TESTS) unit --beside '$(MYPY)' --changed-since '$(SINCE)'
 
-test: lint ## check, and the scenarios with real processes and clients; needs only Python
-	@$(STAGE) test $(RUN_TESTS) unit,slow --beside '$(MYPY)'
+test: lint ## style, layers, unit tests, released formats, and a scenario for each layer; needs only Python
+	@$(RUN_TESTS) unit,essential
 
-test-all: test test-external ## test, then test-external
+test-all: test test-slow test-external ## test, test-slow and test-external
+
+test-slow: setup-check ## types, simulations, and the other scenarios with real processes; needs only Python
+	@$(RUN_TESTS) slow --beside '$(MYPY)'
 
 test-external: setup ## the tests with Apache Kafka, other languages' clients, databases, browsers and the manual's pages
-	@$(STAGE) test-external $(RUN_TESTS) external --beside '$(MYPY) --platform darwin --cache-dir .mypy_cache/darwin'
+	@$(RUN_TESTS) external --beside '$(MYPY) --platform darwin --cache-dir .mypy_cache/darwin'
 
 prove: export PROVE = 1
 prove: export PROVE_SHARE ?= 0.01
 prove: export PROVE_SEED ?= $(NEW_SEED)
 prove: setup-prove ## all tests, with long runs, large matrices and the deployments, in random order and with new seeds
 	@echo "To repeat this run: PROVE_SEED=$$PROVE_SEED make prove"
-	@PYTHONHASHSEED=$$PROVE_SEED $(STAGE) prove $(RUN_TESTS) unit,slow,external,prove \
+	@PYTHONHASHSEED=$$PROVE_SEED $(RUN_TESTS) unit,slow,essential,external,prove \
 		--pytest="-p randomly --randomly-seed=$$PROVE_SEED --timeout=7200"
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs

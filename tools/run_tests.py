@@ -1,8 +1,9 @@
-"""Runs the tests of some tiers in parallel jobs, and prints what they cost: `python -m tools.run_tests unit,slow`.
+"""Runs the tests of some tiers in parallel jobs: `python -m tools.run_tests unit,essential`.
 
 A job is one pytest process with the tests of one folder. So the order of tests does not depend on the machine, each
 test file is imported once, and a shared server runs only as long as its folder's tests. The variable JOBS says how many
-jobs run at once. The cost of each test is written to `build/test-costs/`.
+jobs run at once. It prints progress, failures and a summary. The cost of each test, and the jobs' whole output with the
+tests' figures, are written to `build/test-costs/`.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from pathlib import Path
 from queue import SimpleQueue
 from typing import NamedTuple
@@ -37,15 +38,30 @@ FOLDERS = (
     *("tests/streams/sql", "tests/deploy", "tests/console", "tests/tenants", "tests/client"),
     *("tests/core/server/cluster", "tests/conformance", "tests/testing"),
 )
+# Each job spends seconds on its imports. A run of only these tiers is short, and therefore has fewer jobs.
+QUICK_TIERS = {"unit", "essential"}
+QUICK_FOLDERS = (
+    "tests/streams",
+    "tests",
+    "tests/core",
+    "tests/core/server",
+    "tests/connect",
+    "tests/durability",
+    "tests/interop",
+    "tests/cli",
+)
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
 SHOWN_FILES = 15
 SHOWN_FAILURES = 20
+PROGRESS_EVERY_S = 15
 HASH_SEED = os.environ.get("PYTHONHASHSEED", "0")
 NO_TESTS = 5  # pytest's exit status if a folder has no test of the tiers
 PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *(\[ *\d+%\])?\n", re.MULTILINE)
+MISSING_TOOL_LINE = re.compile(r"^\d+ skipped, missing here: .*\n", re.MULTILINE)
 
 interrupted = threading.Event()
+run_started = time.monotonic()
 
 
 class Job(NamedTuple):
@@ -71,7 +87,7 @@ class Cost(NamedTuple):
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tiers", help="some of unit, slow, external and prove, with commas between them")
+    parser.add_argument("tiers", help="some of unit, slow, essential, external and prove, separated by commas")
     parser.add_argument("--beside", action="append", default=[], metavar="COMMAND", help="run this as a further job")
     parser.add_argument("--changed-since", metavar="COMMIT", help="run only the files that a change can affect")
     parser.add_argument("--pytest", default="", metavar="OPTIONS", help="further options for pytest")
@@ -88,14 +104,24 @@ def main() -> int:
     scratch.chmod(0o755)  # some tests run servers as other users
     jobs = [Job(command, shlex.split(command)) for command in arguments.beside]
     options = [f"--tiers={arguments.tiers}", *shlex.split(arguments.pytest)]
-    jobs += [pytest_job(folder, [*options, "-m", "not alone", *paths], scratch) for folder, paths in split(files)]
+    folders = QUICK_FOLDERS if QUICK_TIERS.issuperset(arguments.tiers.split(",")) else FOLDERS
+    for folder, paths in split(folders, files):
+        jobs.append(pytest_job(folder, [*options, "-m", "not alone", *paths], scratch))
     # Tests with processes wait most of their time, so a core needs several jobs. External servers compute more.
     jobs_per_core = 3 if "external" in arguments.tiers else 4
-    failed = run_jobs(jobs, int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12)))
+    concurrency = int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12))
+    outcomes = run_jobs(jobs, concurrency, scratch)
     if "external" in arguments.tiers:
-        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)], 1)
+        alone = pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)
+        outcomes += run_jobs([alone], 1, scratch)
+    return summarize(arguments.tiers, outcomes, scratch)
+
+
+def summarize(tiers: str, outcomes: list[Outcome], scratch: Path) -> int:
+    """Write the reports of a run, print its summary, and return its exit status."""
     costs = read_costs(scratch)
-    report(costs, COSTS / f"{arguments.tiers}.tsv")
+    write_reports(tiers, costs, outcomes)
+    failed = [outcome.job.name for outcome in outcomes if outcome.status != 0]
     if failed:
         for test in [cost.test for cost in costs if cost.outcome == "failed"][:SHOWN_FAILURES]:
             print(f"failed or unfinished: PYTHONHASHSEED={HASH_SEED} .venv/bin/pytest {shlex.quote(test)}")
@@ -105,7 +131,10 @@ def main() -> int:
     if interrupted.is_set():
         print("INTERRUPTED: the jobs and tests that were running count as failed, and the remaining jobs did not run.")
     counts = Counter(cost.outcome for cost in costs)
-    print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
+    print(
+        f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped "
+        f"in {as_minutes(time.monotonic() - run_started)}. Costs and figures: {COSTS / tiers}.log"
+    )
     return 130 if interrupted.is_set() else int(bool(failed))
 
 
@@ -115,12 +144,12 @@ def interrupt(_number: int, _frame: object) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
-def split(files: list[str] | None) -> Iterator[tuple[str, list[str]]]:
+def split(folders: tuple[str, ...], files: list[str] | None) -> Iterator[tuple[str, list[str]]]:
     """Yield each job's folder with the arguments that select its tests: all of them, or only those in `files`."""
-    for folder in FOLDERS:
+    for folder in folders:
         if files is None and Path(folder).exists():
-            yield folder, [folder, *(f"--ignore={inner}" for inner in FOLDERS if inner.startswith(f"{folder}/"))]
-        elif own_files := [path for path in files or () if folder_of(path) == folder]:
+            yield folder, [folder, *(f"--ignore={inner}" for inner in folders if inner.startswith(f"{folder}/"))]
+        elif own_files := [path for path in files or () if folder_of(path, folders) == folder]:
             yield folder, own_files
 
 
@@ -135,29 +164,40 @@ def pytest_job(name: str, arguments: list[str], scratch: Path) -> Job:
     return Job(name, [sys.executable, "-m", "pytest", "-q", f"--basetemp={own}", f"--costs={own}.tsv", *arguments])
 
 
-def folder_of(path: str) -> str:
-    return max((folder for folder in FOLDERS if path.startswith(f"{folder}/")), key=len)
+def folder_of(path: str, folders: tuple[str, ...]) -> str:
+    return max((folder for folder in folders if path.startswith(f"{folder}/")), key=len)
 
 
-def run_jobs(jobs: list[Job], count: int) -> list[str]:
-    """Run `count` jobs at once, print the output of each when it ends, and return the names of those that failed."""
+def run_jobs(jobs: list[Job], count: int, scratch: Path) -> list[Outcome]:
+    """Run `count` jobs at once, print their progress and failures, and return the outcomes of those that had work."""
     slots: SimpleQueue[str] = SimpleQueue()
     for number in range(count):
         slots.put(f"{number + 1}/{count}")
-    print(f"jobs: {len(jobs)}, at most {count} at once", flush=True)
-    failed = []
+    outcomes = []
     with ThreadPoolExecutor(count) as pool:
-        for future in as_completed([pool.submit(run_job, job, slots) for job in jobs]):
-            job, status, output, seconds = future.result()
-            if status == NO_TESTS and "pytest" in job.command:
-                continue
-            ending = "passed" if status == 0 else f"FAILED with status {status}"
-            print(
-                f"== {job.name}: {ending} in {int(seconds) // 60}:{int(seconds) % 60:02}\n{output}", end="", flush=True
-            )
-            if status != 0:
-                failed.append(job.name)
-    return failed
+        pending = {pool.submit(run_job, job, slots) for job in jobs}
+        while pending:
+            passed = sum(path.read_bytes().count(b"\tpassed\t") for path in scratch.glob("*.tsv"))
+            elapsed = as_minutes(time.monotonic() - run_started)
+            print(f"{elapsed}  {passed} tests passed, {len(pending)} of {len(jobs)} jobs left", flush=True)
+            ended, pending = wait(pending, PROGRESS_EVERY_S, FIRST_COMPLETED)
+            for outcome in (future.result() for future in ended):
+                if outcome.status == NO_TESTS and "pytest" in outcome.job.command:
+                    continue
+                outcomes.append(outcome)
+                missing_tools = "".join(MISSING_TOOL_LINE.findall(outcome.output))
+                print(describe(outcome) if outcome.status else missing_tools, end="", flush=True)
+    return outcomes
+
+
+def describe(outcome: Outcome) -> str:
+    """Return a job's whole output below a heading."""
+    ending = "passed" if outcome.status == 0 else f"FAILED with status {outcome.status}"
+    return f"== {outcome.job.name}: {ending} in {as_minutes(outcome.seconds)}\n{outcome.output}"
+
+
+def as_minutes(seconds: float) -> str:
+    return f"{int(seconds) // 60}:{int(seconds) % 60:02}"
 
 
 def run_job(job: Job, slots: SimpleQueue[str]) -> Outcome:
@@ -182,8 +222,9 @@ def read_costs(scratch: Path) -> list[Cost]:
     return [Cost(float(cpu_s), float(wall_s), outcome, test) for cpu_s, wall_s, outcome, test in rows]
 
 
-def report(costs: list[Cost], path: Path) -> None:
-    """Write all costs to `path`, and print the most expensive files."""
+def write_reports(tiers: str, costs: list[Cost], outcomes: list[Outcome]) -> None:
+    """Write a table of all costs, and a log with the most expensive files and the output of each job."""
+    path = COSTS / f"{tiers}.tsv"
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("".join("\t".join(map(str, cost)) + "\n" for cost in sorted(costs, reverse=True)), encoding="utf-8")
     cpu_s: Counter[str] = Counter()
@@ -192,9 +233,11 @@ def report(costs: list[Cost], path: Path) -> None:
         file = cost.test.partition("::")[0]
         cpu_s[file] += cost.cpu_s
         wall_s[file] += cost.wall_s
-    print(f"== The tests took {cpu_s.total():.0f} CPU seconds; {path} lists each. The most expensive files:")
-    for file, seconds in cpu_s.most_common(SHOWN_FILES):
-        print(f"{seconds:7.1f} s CPU {wall_s[file]:7.1f} s elapsed  {file}")
+    with path.with_suffix(".log").open("w", encoding="utf-8") as log:
+        log.write(f"== The tests took {cpu_s.total():.0f} CPU seconds; {path} lists each. The most expensive files:\n")
+        for file, seconds in cpu_s.most_common(SHOWN_FILES):
+            log.write(f"{seconds:7.1f} s CPU {wall_s[file]:7.1f} s elapsed  {file}\n")
+        log.writelines(map(describe, outcomes))
 
 
 if __name__ == "__main__":

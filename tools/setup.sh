@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prepares a checkout: `setup.sh run|docs|check|test-all|prove` installs what that make target needs, and no more.
+# Prepares a checkout: `setup.sh run|docs|test|check|test-all|prove` installs what that make target needs, and no more.
 #
 # Needs git, make and Python 3.11 or newer. It is safe to repeat: each step leaves a stamp that names its inputs.
 # Only `test-all` and `prove` install anything outside the checkout. They use root or sudo where they have it.
@@ -137,30 +137,53 @@ system_packages() {
 
 pip_install() { with_progress pip "$venv/bin/python" -m pip install --progress-bar off --disable-pip-version-check "$@"; }
 
-python_packages() {
-    key=$(hash_of requirements/dev.txt pyproject.toml)
-    if fresh .installed "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
-    if [ "$what" = run ]; then
-        if fresh .installed-run "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
-        say "Moldau with the extras streams, connect and console"
-        pip_install -c requirements/dev.txt -e '.[streams,connect,console]'
-        stamp .installed-run "$key"
-    elif [ "$what" = docs ]; then
-        if fresh .installed-docs "$key"; then return; fi
-        say "Material for MkDocs"
-        pip_install -c requirements/dev.txt mkdocs-material
-        stamp .installed-docs "$key"
-    else
-        say "Python packages at the versions of requirements/dev.txt"
-        pip_install -r requirements/dev.txt
-        pip_install --no-deps --no-build-isolation -e .
-        "$venv/bin/python" -m compileall -q -j 0 moldau # as pip does for a package that is not editable
-        stamp .installed "$key"
+# uv installs several times faster than pip, but does not read pip's settings. It must not bypass a configured index.
+can_use_uv() {
+    if "$venv/bin/python" -m pip config list | grep -qE '^[^=]*(index|proxy)'; then return 1; fi
+    [ -x "$venv/bin/uv" ] || pip_install -c requirements/dev.txt --only-binary uv uv
+}
+
+# install_packages ARGUMENT...: install at the recorded versions. Both pip and uv must understand the arguments.
+install_packages() {
+    if can_use_uv; then
+        with_progress uv "$venv/bin/uv" pip install --system-certs --python "$venv/bin/python" -c requirements/dev.txt "$@" && return
+        say "uv has failed, so pip installs the packages"
     fi
+    pip_install -c requirements/dev.txt "$@"
+}
+
+python_packages() {
+    key=$(hash_of requirements/*.txt pyproject.toml)
+    if [ -x "$venv/bin/moldau" ] && { fresh .installed "$key" || fresh ".installed-$what" "$key"; }; then return; fi
+    extras=sql,connect,console,eventstore,security,schema
+    installed=.installed-$what
+    case $what in
+    run)
+        say "Moldau with the extras $extras"
+        install_packages --compile -e ".[$extras]"
+        ;;
+    docs)
+        if fresh "$installed" "$key"; then return; fi
+        say "Material for MkDocs"
+        install_packages mkdocs-material
+        ;;
+    test)
+        say "Moldau and the packages of requirements/test.txt"
+        # The tests import few of these packages' modules, and Python compiles those on demand.
+        install_packages --no-compile -r requirements/test.txt -e ".[$extras,mysql,parquet,tiered,otel,apply]"
+        ;;
+    *)
+        say "Moldau and the packages of requirements/dev.txt"
+        install_packages --compile -r requirements/dev.txt -e .
+        installed=.installed
+        ;;
+    esac
+    [ "$what" = docs ] || "$venv/bin/python" -m compileall -q -j 0 moldau # as for a package that is not editable
+    stamp "$installed" "$key"
 }
 
 case $what in
-run | docs | check)
+run | docs | test | check)
     python_packages
     exit 0
     ;;
@@ -170,7 +193,7 @@ test-all | prove)
     wait
     ;;
 *)
-    say "unknown target $what: use run, docs, check, test-all or prove"
+    say "unknown target $what: use run, docs, test, check, test-all or prove"
     exit 2
     ;;
 esac

@@ -14,7 +14,7 @@ concurrency:
 
 jobs:
   test:
-    name: make test, Python ${{ matrix.python }}
+    name: make test test-slow, Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
@@ -29,9 +29,7 @@ jobs:
         id: python
         with:
           python-version: ${{ matrix.python }}
-          cache: pip
-          cache-dependency-path: requirements/dev.txt
-      - run: make test
+      - run: make test test-slow
         env:
           PYTHON: ${{ steps.python.outputs.python-path }} # otherwise the set-up takes the fastest Python that it finds
 
@@ -46,8 +44,6 @@ jobs:
         id: python
         with:
           python-version: "3.13"
-          cache: pip
-          cache-dependency-path: requirements/dev.txt
       - run: make run FOR=60
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
@@ -67,8 +63,6 @@ jobs:
         id: python
         with:
           python-version: "3.11"
-          cache: pip
-          cache-dependency-path: requirements/dev.txt
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/interop/clients/franz_go/go.mod

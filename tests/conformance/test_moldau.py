@@ -12,7 +12,7 @@ from tests.conformance.recorded import Recordings
 from tests.conformance.running import Told
 from tests.conformance.suite import load_scenarios, run, selected
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.essential
 
 SCENARIOS = load_scenarios()
 

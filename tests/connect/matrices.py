@@ -1,4 +1,4 @@
-"""Chooses the cases of a test with two parameters that `make test` runs."""
+"""Chooses the cases of a test with two parameters that `make test-all` runs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 
 def prove_off_diagonal(rows: Iterable[object], columns: Sequence[object]) -> list[object]:
-    """Return all pairs. `make test` runs each row once, with the columns in turn, and `make prove` runs the rest.
+    """Return all pairs. `make test-all` runs each row once, with the columns in turn, and `make prove` runs the rest.
 
     A tuple holds the values of several parameters.
     """

@@ -9,7 +9,6 @@ import pytest
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web
-from tests.support.console.browser import Chromium
 
 
 @pytest.fixture(scope="session")
@@ -26,7 +25,9 @@ def web(broker: InProcessBroker) -> Iterator[Web]:
 
 
 @pytest.fixture(scope="module")
-def chromium() -> Iterator[Chromium]:
+def chromium():
     """Not for the whole run: its event loop would be in the way of tests that have one of their own."""
+    from tests.support.console.browser import Chromium  # `make test` does not install Playwright
+
     with Chromium() as started:
         yield started

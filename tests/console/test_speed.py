@@ -1,6 +1,6 @@
 """How quickly the console answers: with many topics and groups, and during a live tail of a busy topic.
 
-Times count in `make prove` only; `make test` runs the same with less.
+Times count in `make prove` only; `make test-all` runs the same with less.
 """
 
 from __future__ import annotations

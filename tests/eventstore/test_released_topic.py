@@ -10,7 +10,7 @@ from moldau.eventstore import Conflict, Decider, Store
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.samples import unpack_sample
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.essential
 
 
 class Opened(msgspec.Struct, frozen=True, tag="account-opened"):

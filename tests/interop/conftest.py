@@ -12,12 +12,17 @@ from tests.support import requirements
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
+from tests.support.plugins.tiers import lacks_selected_tiers
 from tests.support.security.sasl_listener import add_sasl
 from tests.support.wire.topic_admin import make_topic
 
 HERE = Path(__file__).parent
 
 NewTopic = Callable[..., str]
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return lacks_selected_tiers(collection_path, config, folder_tier="slow") or None
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -53,4 +53,4 @@ def need_peer() -> None:
 
 def _check_tier(what: str) -> None:
     if not allowed:
-        pytest.fail(f"This test needs {what}, but `make test` needs only Python. Mark the test `external`.")
+        pytest.fail(f"This test needs {what}, but its tier has only Python. Mark the test `external`.")

@@ -41,7 +41,7 @@ def examples(count: int) -> int:
 
 
 def only_in_prove(*variants: object) -> list[object]:
-    """Values of one parameter that only `make prove` runs, because another value represents them in `make test`."""
+    """Values of one parameter that only `make prove` runs, because another value represents them elsewhere."""
     return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]
 
 
@@ -58,6 +58,6 @@ def alone_in_prove() -> list[pytest.MarkDecorator]:
 
 
 def slow_after_first(variants: Iterable[object]) -> list[object]:
-    """Values of one parameter, of which `make check` runs only the first. `make test` runs them all."""
+    """Values of one parameter, of which `make test` runs only the first. `make test-all` runs them all."""
     first, *others = variants
     return [first, *(pytest.param(variant, marks=pytest.mark.slow) for variant in others)]

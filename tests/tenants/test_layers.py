@@ -128,6 +128,7 @@ def test_a_worker_alone_does_not_start_the_connectors_of_another_tenant(
             file.set(f"of-{name}", KeptConnector({"name": f"of-{name}"}, "RUNNING", []))
 
 
+@pytest.mark.essential
 def test_stream_programs_of_two_tenants_keep_separate_state(
     site: Site, logins: dict[str, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -126,7 +126,7 @@ def test_a_member_that_time_overtakes(moldau_topic, moldau_producer, moldau_cons
 """
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_the_fixtures_work_with_confluent_kafka(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(CONFLUENT)
     pytester.runpytest_inprocess("-p", "no:asyncio", "-p", "no:randomly").assert_outcomes(passed=8)

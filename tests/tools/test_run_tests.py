@@ -16,6 +16,7 @@ SETTINGS = """[pytest]
 addopts = -p tests.support.plugins.tiers -p tests.support.plugins.costs -p tests.support.plugins.failure_logs
 markers =
   slow
+  essential
   external
   prove
   alone
@@ -55,7 +56,7 @@ def run_tests(project, files, *arguments, **variables):
     return done.returncode, done.stdout + done.stderr, sorted((project / "ran").read_text().split())
 
 
-def test_each_test_of_the_chosen_tiers_runs_once_and_its_cost_is_shown(tmp_path):
+def test_each_test_of_the_chosen_tiers_runs_once_and_its_cost_goes_to_a_file(tmp_path):
     files = {
         "tests/core/test_tiered.py": TIERED,
         "tests/test_other.py": "def test_other(): ...",
@@ -63,9 +64,18 @@ def test_each_test_of_the_chosen_tiers_runs_once_and_its_cost_is_shown(tmp_path)
     }
     status, output, ran = run_tests(tmp_path, files, "unit,slow")
     assert (status, ran) == (0, ["test_other", "test_slow", "test_unit"]), output
-    assert "s elapsed  tests/core/test_tiered.py\n" in output
-    assert output.endswith("3 passed, 0 failed, 0 skipped\n")
+    assert "s elapsed  tests/core/test_tiered.py\n" in (tmp_path / "build/test-costs/unit,slow.log").read_text()
+    *progress, summary = output.splitlines()
+    assert all(line.endswith("jobs left") for line in progress), output
+    assert summary.startswith("3 passed, 0 failed, 0 skipped in ")
     assert "test_tiered.py::test_slow" in (tmp_path / "build/test-costs/unit,slow.tsv").read_text()
+
+
+@pytest.mark.parametrize(("tiers", "expected"), [("unit,essential", ["test_chosen"]), ("slow", ["test_other"])])
+def test_an_essential_test_of_a_slow_file_runs_in_one_tier(tmp_path, tiers, expected):
+    source = "pytestmark = pytest.mark.slow\ndef test_other(): ...\n@pytest.mark.essential\ndef test_chosen(): ..."
+    status, output, ran = run_tests(tmp_path, {"tests/test_scenarios.py": source}, tiers)
+    assert (status, ran) == (0, expected), output
 
 
 def test_the_external_tier_has_the_tests_with_servers_and_those_that_run_alone(tmp_path):
@@ -85,15 +95,15 @@ def test_needs(): requirements.need("sh")
 """
     files = {"tests/test_failing.py": failing, "tests/core/test_crash.py": "def test_crash(): os._exit(9)"}
     files["tests/cli/test_skipped_file.py"] = "pytest.importorskip('no_such_module')"
-    files["tests/client/test_expected.py"] = "@pytest.mark.xfail\ndef test_expected(): assert False"
+    files["tests/connect/test_expected.py"] = "@pytest.mark.xfail\ndef test_expected(): assert False"
     status, output, _ = run_tests(tmp_path, files, "unit", "--beside", "false")
     *_, failed_jobs, counts = output.splitlines()
-    assert (status, counts) == (1, "0 passed, 6 failed, 0 skipped"), output
+    assert (status, counts.partition(" in ")[0]) == (1, "0 passed, 6 failed, 0 skipped"), output
     assert sorted(failed_jobs.partition(".")[0].removeprefix("FAILED: ").split(", ")) == [
         "false",
         "tests",
         "tests/cli",
-        "tests/client",
+        "tests/connect",
         "tests/core",
     ]
     assert "the cause in the log" in output
@@ -102,8 +112,8 @@ def test_needs(): requirements.need("sh")
 
 def test_ctrl_c_reports_the_running_job_and_starts_no_other(tmp_path):
     hanging = "import signal, time\ndef test_hangs(): os.killpg(0, signal.SIGINT); time.sleep(100)"
-    files = {"tests/core/test_hanging.py": hanging, "tests/test_later.py": "def test_later(): ..."}
+    files = {"tests/streams/test_hanging.py": hanging, "tests/test_later.py": "def test_later(): ..."}
     status, output, ran = run_tests(tmp_path, files, "unit", JOBS="1")
     assert (status, ran) == (130, ["test_hangs"]), output
-    assert "pytest tests/core/test_hanging.py::test_hangs\n" in output
+    assert "pytest tests/streams/test_hanging.py::test_hangs\n" in output
     assert "INTERRUPTED" in output

@@ -232,13 +232,13 @@ def is_changed(load: Load, case: str) -> bool:
     return len(fingerprints) == 2
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("case", NEW_LOGIC)
 def test_new_logic_changes_the_fingerprint(load: Load, case: str) -> None:
     assert is_changed(load, NEW_LOGIC[case])
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("case", SAME_LOGIC)
 def test_the_same_logic_keeps_the_fingerprint(load: Load, case: str) -> None:
     assert not is_changed(load, SAME_LOGIC[case])

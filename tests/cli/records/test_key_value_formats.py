@@ -176,7 +176,7 @@ def test_a_schema_format_prints_nothing_undecoded_during_an_outage(
     assert raised.value.code == Exit.TIMEOUT
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("schema_type", "data", "read_as", "written_as", "copy", "keeps_id"),
     [

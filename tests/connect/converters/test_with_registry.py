@@ -114,7 +114,7 @@ def test_the_avro_schema_is_that_of_confluents_converter(registry: str, new: New
     }
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @formats
 @pytest.mark.parametrize(
     ("schema", "value"),

@@ -269,7 +269,7 @@ def assert_acknowledged_are_stored_once(site: Site) -> None:
     assert set(found) >= set(site.acknowledged)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_acknowledged_records_survive_a_killed_worker_and_a_broker_restart(tmp_path: Path) -> None:
     with site_without_broker(tmp_path, ThreadedBroker) as site:
         wait_until(lambda: site.deferred > 0)

@@ -11,7 +11,7 @@ from moldau.connect.listeners.queue import ReceiveQueue
 from moldau.connect.records import Position
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(10))
 def test_every_item_is_stored_once_and_acknowledged_only_then(seed: int) -> None:
     rng, queue = random.Random(seed), ReceiveQueue(1 << 20)

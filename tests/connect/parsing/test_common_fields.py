@@ -29,7 +29,7 @@ FREE = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("text", ["2026-11-24 14:49:01", "1795531741", "3", "NOTICE", "a b", ""])
 @pytest.mark.parametrize("name", [*FREE, *TAKEN])
 def test_a_column_keeps_its_value_whatever_its_name(name: str, text: str) -> None:

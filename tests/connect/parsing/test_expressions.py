@@ -51,7 +51,7 @@ def test_a_text_of_another_type_goes_to_the_next_pattern() -> None:
     assert found == [{"n": 1}, {"x": 1.5}, {"x": 2.0}, None]
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("name", "good", "bad"),
     [

@@ -58,6 +58,7 @@ def test_every_line_becomes_a_value(name: str) -> None:
         assert (type(value["timestamp"]), type(value["message"])) == (int, str)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize(
     "count", [pytest.param(10, marks=pytest.mark.slow), pytest.param(600, marks=pytest.mark.prove)]
 )

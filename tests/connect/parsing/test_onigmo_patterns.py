@@ -46,7 +46,7 @@ def parsed(parser: str, source: str, text: str, syntax: str = "auto") -> tuple[s
     return line and (line.message, line.fields)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("syntax", prove_after_first(["auto", "onigmo"]))
 @pytest.mark.parametrize(("source", "text", "group"), AS_IN_RUBY)
 def test_an_expression_matches_as_in_ruby(source: str, text: str, group: str, syntax: str) -> None:

@@ -30,6 +30,8 @@ from tests.support.console.browser_user import Visitor
 from tests.support.console.sql_queries import run_query
 from tests.support.security.limited_user import Team, team_in
 
+pytestmark = pytest.mark.slow  # `make test` does not install Playwright
+
 ODD = "../a/Ž@1 <img src=x>&name=b#\r\n\u202e'\""
 
 
@@ -152,7 +154,6 @@ def check_browsing(web: Web) -> None:
         assert ("<img" in each.source, "\u202e" in re.sub("<[^>]*>", "", each.source)) == (False, False)
 
 
-@pytest.mark.slow
 def test_streams_timelines_and_parked_events_can_be_browsed(team: Team) -> None:
     with console(team) as web:
         check_browsing(web)
@@ -171,7 +172,6 @@ def test_streams_timelines_and_parked_events_can_be_browsed(team: Team) -> None:
         assert "Parked events of mailer" in follow(web, drawn, "2 parked").text
 
 
-@pytest.mark.slow
 def test_masking_rules_apply_to_event_store_pages(team: Team, tmp_path: Path) -> None:
     rules = tmp_path / "rules"
     rules.write_text('[[mask]]\ntopics = ["*"]\nvalue = ["text", "member"]\nheaders = ["moldau.metadata"]\n')
@@ -188,7 +188,6 @@ def test_masking_rules_apply_to_event_store_pages(team: Team, tmp_path: Path) ->
         assert ("•••@1" in parked.text, "effect" in parked.source) == (True, False)
 
 
-@pytest.mark.slow
 def test_acls_decide_who_reads_replays_and_discards(team: Team) -> None:
     with_store(team.admin, "jobs", fill)
     address = "/topics/jobs/parked?subscription=mailer"
@@ -256,7 +255,6 @@ def test_event_store_pages_work_on_apache_kafka(apache_kafka: BrokerProcess) -> 
         assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text
 
 
-@pytest.mark.slow
 def test_a_parked_event_is_replayed_from_the_browser(chromium: Chromium, tmp_path: Path) -> None:
     with (
         InProcessBroker(tmp_path / "data", {"group.initial.rebalance.delay.ms": "0"}) as broker,

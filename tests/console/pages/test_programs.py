@@ -41,6 +41,8 @@ from tests.support.registry.registry_api import Api
 from tests.support.security.limited_user import Team, team_in
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow  # `make test` does not install Playwright
+
 BY_CITY = f"/programs/table?program=sales&table=by-city&window={START_MS}"
 BY_CUSTOMER = "/programs/table?program=sales&table=by-customer"
 
@@ -140,7 +142,6 @@ def test_a_cluster_without_programs_says_so(web: Web) -> None:
         assert web.get(path).status == 404
 
 
-@pytest.mark.slow
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
     page = alice.get(f"{BY_CITY}&sort=-total")
     assert "Window from 2023-11-14 22:14:00 to 2023-11-14 22:15:00 UTC" in page.text
@@ -155,7 +156,6 @@ def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
     assert "window must be latest, closed or a time" in alice.get(f"{BY_CITY}x&sort=nothing&limit=-1").text
 
 
-@pytest.mark.slow
 def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["email", "time"]\n')
     with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:
@@ -167,7 +167,6 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
         assert "it may quote a record that has masked fields" in web.get("/programs/show?program=sales").text
 
 
-@pytest.mark.slow
 def test_a_rule_covers_the_other_names_of_a_field_in_its_schema(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["mail"]\n')
     options, api = shop.options(masking=masking.read(str(tmp_path / "rules"))), Api(MemoryTopic())
@@ -183,7 +182,6 @@ def test_a_rule_covers_the_other_names_of_a_field_in_its_schema(shop: Shop, tmp_
         assert "ann@" not in page
 
 
-@pytest.mark.slow
 def test_sql_sees_a_table_with_its_masks(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["time"]\n')
     with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:
@@ -193,7 +191,6 @@ def test_sql_sees_a_table_with_its_masks(shop: Shop, tmp_path: Path) -> None:
         assert run_query(web, text)["rows"] == [["7", "•••"]]
 
 
-@pytest.mark.slow
 def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     def as_bob(path: str) -> Answer:
         with Web({"here": shop.team.admin}, shop.options()) as web:
@@ -220,7 +217,6 @@ def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     assert "JSON is malformed" in as_bob("/programs/show?program=sales").text
 
 
-@pytest.mark.slow
 def test_without_a_url_the_page_names_the_flag(shop: Shop) -> None:
     with Web({"here": shop.team.admin}) as web:
         log_in(web, "alice", "secret")
@@ -230,7 +226,6 @@ def test_without_a_url_the_page_names_the_flag(shop: Shop) -> None:
     assert "sales-by-city-changelog" in text
 
 
-@pytest.mark.slow
 def test_in_a_browser_an_error_leads_to_its_record(shop: Shop, chromium: Chromium, tmp_path: Path) -> None:
     flags = ["-b", shop.team.admin.bootstrap, "--program", shop.sales.url, f"--projection=deposits={shop.deposits.url}"]
     with (

@@ -21,6 +21,8 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import call
 from tests.support.wire.simple_requests import new_topic
 
+pytestmark = pytest.mark.slow  # `make test` does not install Playwright
+
 LONG_LOCKS = {"group.share.record.lock.duration.ms": "60000"}
 
 
@@ -74,7 +76,6 @@ def test_members_lag_records_in_flight_and_dead_letters_are_shown(queue, web):
         assert queue.group in web.get(path).source
 
 
-@pytest.mark.slow
 def test_redeliveries_are_shown_and_each_dead_letter_is_retried_once(queue, web, monkeypatch):
     member = work(queue)
     assert member.acknowledge(3, 4, RELEASE, REJECT) == 0
@@ -124,7 +125,6 @@ def reset_and_delete(web, queue, member):
     assert web.get(f"/groups/show?group={queue.group}").status == 404
 
 
-@pytest.mark.slow
 def test_an_empty_group_is_reset_and_deleted(queue, web):
     reset_and_delete(web, queue, work(queue))
 
@@ -139,7 +139,6 @@ def test_apache_kafka_has_everything_but_records_in_flight(apache_kafka):
         reset_and_delete(web, queue, member)
 
 
-@pytest.mark.slow
 def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenant(tmp_path, monkeypatch):
     with (
         tenant_broker(tmp_path, SETTINGS | LONG_LOCKS, ("red", "blue")) as site,
@@ -179,7 +178,6 @@ def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenan
         assert f"is red.{queue.topic.name}," in web.get("/topics/red.dlq.jobs/record?partition=0&offset=0").text
 
 
-@pytest.mark.slow
 def test_the_pages_render_cleanly_in_a_browser(queue, chromium, tmp_path):
     address = f"127.0.0.1:{queue.broker.port}"
     with Console(tmp_path, ["-b", address]) as served, chromium.tab() as tab:

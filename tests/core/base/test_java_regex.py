@@ -56,7 +56,7 @@ def matches(pattern: str, *texts: str) -> str:
     return "".join("1" if compile_java(pattern).fullmatch(text) else "0" for text in texts)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("case", CASES)
 def test_an_expression_matches_as_in_java(case: tuple[str, ...]) -> None:
     assert matches(*case) == "10"

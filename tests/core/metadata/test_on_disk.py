@@ -188,7 +188,7 @@ def test_apache_kafka_carries_on_our_metadata_and_we_its(tmp_path: Path) -> None
 
 
 @pytest.mark.external
-@pytest.mark.prove  # `make test` has it with whole brokers: tests/interop/storage/test_kafka_directory.py
+@pytest.mark.prove  # `make test-all` has it with whole brokers: tests/interop/storage/test_kafka_directory.py
 def test_a_directory_of_apache_kafka_with_static_voters_is_opened_and_given_back(tmp_path: Path) -> None:
     need_peer()
     with peer.ApacheKafka(tmp_path) as kafka:

@@ -16,7 +16,7 @@ from tests.support.wire import message_values
 from tests.support.wire.sample_message import Point, Sample, full
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 def test_every_message_round_trips_in_every_version_and_at_any_place_in_a_buffer(cls: type[Any]) -> None:
     for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=1, prove=60)):

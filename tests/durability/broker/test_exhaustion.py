@@ -42,7 +42,7 @@ IDLE_CONNECTIONS = scale.amount("idle_connections", test=500, prove=9000)
 def _many_descriptors() -> Iterator[None]:
     """The clients are many, and all in this process."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = IDLE_CONNECTIONS + 500  # in `make test`, less than Linux's usual limit of 1024
+    wanted = IDLE_CONNECTIONS + 500  # in `make test-all`, less than Linux's usual limit of 1024
     if hard != resource.RLIM_INFINITY and hard < wanted:
         requirements.unavailable(f"{wanted} descriptors (the hard limit is {hard})")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))

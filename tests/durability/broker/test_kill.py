@@ -46,6 +46,7 @@ def acknowledged(producers: list[Producer]) -> int:
 
 
 # kafka-python leaves the sockets of connections that broke to the collector.
+@pytest.mark.essential
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize(

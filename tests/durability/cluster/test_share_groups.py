@@ -95,7 +95,7 @@ def kill_nodes(cluster, number, workers, jobs):
         cluster.wait_in_sync(*place)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_a_killed_worker_and_a_killed_broker_lose_no_record_and_no_confirmation(tmp_path):
     with MoldauBroker(tmp_path, SETTINGS | SHORT_SESSIONS) as broker:
         cluster = Nodes({1: broker})

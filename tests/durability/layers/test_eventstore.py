@@ -26,6 +26,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[3]
 
 
+@pytest.mark.essential
 @pytest.mark.timeout(7200)
 def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> None:
     rounds = amount("event_kills", test=2, prove=200)

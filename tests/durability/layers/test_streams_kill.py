@@ -67,6 +67,7 @@ class Sums(NamedTuple):
     total: int
 
 
+@pytest.mark.essential
 @pytest.mark.timeout(7200)
 def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -> None:
     rounds = amount("streams_kills", test=1, prove=200)

@@ -61,6 +61,7 @@ def test_killed_parts_are_restarted_and_end_with_a_killed_up(tmp_path):
         project.wait_for(lambda: not project.processes(), "end of all parts", while_running=False)
 
 
+@pytest.mark.essential
 def test_a_killed_registry_console_and_stream_program_are_restarted(tmp_path):
     project = Project(tmp_path, f'{BROKER}{SERVERS}[topics.logs]\n[streams.errors]\napp = "jobs:app"', jobs=PROGRAM)
     with project.cleaned_up():

@@ -63,6 +63,7 @@ def takeover_setting(broker):
     return broker.log_tail(200).rpartition("--set ")[2].partition("`")[0]
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_records_are_read_by_offset_and_time_after_a_trim_and_a_kill(broker, topic, moldau):
     topic.write(range(500))

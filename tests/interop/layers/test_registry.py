@@ -203,6 +203,7 @@ def test_serializers_of_other_languages_read_each_other(
     }
 
 
+@pytest.mark.essential
 def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tmp_path: Path) -> None:
     listener = sasl_of(broker)
     options = [part for key, value in listener.librdkafka().items() for part in ("-X", f"{key}={value}")]

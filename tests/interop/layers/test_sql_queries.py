@@ -18,6 +18,7 @@ from tests.support.stored_topics import Sent, Topics
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("server", ["broker", pytest.param("apache_kafka", marks=pytest.mark.external)])
 def test_a_query_reads_only_committed_records(request: pytest.FixtureRequest, server: str) -> None:
     bootstrap = request.getfixturevalue(server).bootstrap

@@ -242,6 +242,7 @@ def tier_mark(name: str) -> pytest.MarkDecorator:
     return pytest.mark.slow if name in IN_PYTHON else pytest.mark.external
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("name", [pytest.param(name, marks=tier_mark(name)) for name in CLIENTS])
 def test_each_client_logs_in_with_every_mechanism_that_it_supports(
     name: str, ways: dict[str, Way], tmp_path: Path

@@ -60,6 +60,7 @@ def stable_orders(bootstrap: str, count: int) -> set[str]:
     return found
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("goes_back", [False, pytest.param(True, marks=pytest.mark.external)])
 def test_a_directory_of_an_older_release_opens_and_its_backup_can_go_back(tmp_path: Path, goes_back: bool) -> None:
     """It was made by release 0.1, which was killed while a transaction was open. A backup comes first."""

@@ -9,7 +9,7 @@ import pytest
 from tests.support.registry.registry_api import Api
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("method", "path", "body", "code"),
     [

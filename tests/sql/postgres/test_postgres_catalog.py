@@ -15,7 +15,7 @@ from moldau.sql.postgres.types import postgres_type
 from moldau.testing import ThreadedBroker
 from tests.support.stored_topics import Topics
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.essential
 
 TOPICS = ["broken", "sales", "web.json"]
 

@@ -224,6 +224,7 @@ def test_a_rare_field_may_have_the_name_of_its_topic(topics, database) -> None:
     assert database.query("SELECT n FROM alert WHERE alert IS NOT NULL LIMIT 1").rows() == [(2,)]
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("query", "warns"),
     [

@@ -52,7 +52,7 @@ SIZE = col("lines").list.get(-1).field("size")
 PRAGUE = "Europe/Prague"
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("expr", "expected"),
     [

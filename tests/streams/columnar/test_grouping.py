@@ -45,6 +45,7 @@ def test_groups_and_order_are_those_of_polars(seed: int) -> None:
     assert sorted_by(distinct, distinct.columns).equals(distinct.sort(distinct.columns))
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", seed_range("groupings", test=15, prove=1000))
 def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(seed: int) -> None:
     rng, numbers = random.Random(seed), np.random.default_rng(seed)
@@ -63,6 +64,7 @@ def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(
     assert group_keys(frame).to_list() == list(map(key_of, frame.rows()))
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("bits", [1, 20, 29, 63])
 @pytest.mark.parametrize("rows", [0, 1, 1000])
 def test_the_sort_order_is_stable_for_any_range(bits: int, rows: int) -> None:

@@ -97,6 +97,7 @@ def test_columns_are_added_moved_renamed_removed_and_added_again(engine) -> None
     assert not driver._manifest.layouts["totals"].is_edited
 
 
+@pytest.mark.essential
 @slow
 @engines
 def test_waiting_records_snapshots_and_spilled_state_of_the_first_release(engine) -> None:

@@ -90,7 +90,7 @@ def run(build: Build, dead_letters: str | None) -> TestDriver:
     return driver
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("case", CASES)
 def test_the_error_and_the_dead_letter_name_the_line(case: str) -> None:
     with pytest.raises(TaskFailed, match=rf"test_function_errors.py, line {LINE}: .*JSONDecodeError"):

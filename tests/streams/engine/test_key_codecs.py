@@ -38,7 +38,7 @@ def test_a_field_matches_the_long_key_of_a_table(use: str) -> None:
         driver.send("boats", {}, key="7")
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("key_format", "key_type", "key"),
     [

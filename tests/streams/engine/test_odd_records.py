@@ -58,7 +58,7 @@ CASES: dict[str, tuple[Callable[[Stream], Stream], bytes]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("case", CASES)
 def test_only_the_odd_record_is_a_dead_letter(case: str) -> None:
     driver = run(*CASES[case])

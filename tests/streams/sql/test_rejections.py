@@ -76,7 +76,7 @@ STATEMENTS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(("marked", "reason"), [*((VIEW + q, r) for q, r in QUERIES.items()), *STATEMENTS.items()])
 def test_an_error_has_its_line_and_column(marked, reason):
     lines = (TABLE + marked).partition("¦")[0].split("\n")

@@ -39,6 +39,6 @@ def manifest():
     return as_released(ProgramEditor(app.plan()).manifest)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_a_script_has_the_manifest_of_the_first_release_with_sql():
     assert manifest() == msgspec.json.decode(SAMPLE.read_bytes(), type=Manifest)

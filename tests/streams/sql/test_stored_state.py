@@ -8,7 +8,7 @@ import pytest
 
 from moldau.streams import App, TestDriver
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
+pytestmark = [pytest.mark.essential, pytest.mark.filterwarnings("ignore:.*grows without bound")]
 
 SAMPLE = Path(__file__).with_name("state_0_4.json")
 SCRIPT = """

@@ -1,6 +1,6 @@
 """Sorts each test into the tier of one make target, and keeps it within the rules of that tier.
 
-`--tiers unit,slow` runs only the tests of these tiers. Without the option, pytest runs whatever it is given.
+`--tiers unit,essential` runs only the tests of these tiers. Without the option, pytest runs whatever it is given.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ import pytest
 from tests.support import requirements
 
 # A test belongs to the last of these whose mark it has. A unit test has none.
-TIERS = ("unit", "slow", "external", "prove")
+TIERS = ("unit", "slow", "essential", "external", "prove")
+# The tests of these tiers may need more than Python, and may skip.
+EXTERNAL_TIERS = ("external", "prove")
 # A test that uses one of these fixtures is `external` without that mark.
 EXTERNAL_FIXTURES = {
     *("apache_kafka", "store_kafka", "chromium"),
@@ -23,7 +25,7 @@ EXTERNAL_FIXTURES = {
     *("mariadb", "mariadb_server", "binlog_mariadb"),
 }
 PROCESS_TIMEOUT_S = 400
-_FILE_MARK = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(slow|external|prove)\b", re.MULTILINE)
+_FILE_MARK = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(slow|essential|external|prove)\b", re.MULTILINE)
 
 
 def tier_of(item: pytest.Item) -> str:
@@ -43,10 +45,19 @@ def _parse_tiers(text: str) -> tuple[str, ...]:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip the import of a file whose `pytestmark` puts all its tests after the selected tiers."""
-    if collection_path.match("test_*.py") and (mark := _FILE_MARK.search(collection_path.read_text(encoding="utf-8"))):
-        return all(TIERS.index(tier) < TIERS.index(mark[1]) for tier in config.getoption("tiers")) or None
-    return None
+    return lacks_selected_tiers(collection_path, config) or None
+
+
+def lacks_selected_tiers(path: Path, config: pytest.Config, folder_tier: str = "unit") -> bool:
+    """Return whether a test file's text shows that it has no test of the selected tiers, so that it is not imported."""
+    if not path.match("test_*.py"):
+        return False
+    source = path.read_text(encoding="utf-8")
+    mark = _FILE_MARK.search(source)
+    possible = set(TIERS[TIERS.index(mark[1] if mark else folder_tier) :])
+    if "mark.essential" not in source:
+        possible.discard("essential")
+    return possible.isdisjoint(config.getoption("tiers"))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -70,13 +81,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    requirements.allowed = tier_of(item) in ("external", "prove")
+    requirements.allowed = tier_of(item) in EXTERNAL_TIERS
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    if tier_of(item) in ("unit", "slow"):
+    if tier_of(item) not in EXTERNAL_TIERS:
         _reject_skip(report, item.config)
     return report
 
@@ -92,8 +103,8 @@ def pytest_make_collect_report(
 
 
 def _reject_skip(report: pytest.TestReport | pytest.CollectReport, config: pytest.Config) -> None:
-    """Turn a skip in `make test` into a failure, so that a green run on Linux means the same everywhere."""
+    """Turn a skip into a failure, so that a green run on Linux means the same everywhere."""
     if report.skipped and config.getoption("tiers") != TIERS and sys.platform == "linux":
         report.outcome = "failed"
-        report.longrepr = f"`make test` skips nothing. Mark the test `external`, or remove its cause: {report.longrepr}"
+        report.longrepr = f"Only an `external` test may skip. Add that mark, or remove the cause: {report.longrepr}"
         vars(report).pop("wasxfail", None)  # pytest's exit status ignores a failure that has this attribute

@@ -25,7 +25,7 @@ class Seeds:
         self._left = len(self._bounds) - 1  # pieces that have not passed
 
     def pieces(self) -> list[Any]:
-        """Where each piece begins, to parametrize the test. `make check` runs the first: a fifth of `test` at most."""
+        """Where each piece begins, to parametrize the test. `make test` runs the first: a fifth of `test` at most."""
         alone = os.environ.get("SEED")
         if alone:
             return [pytest.param(int(alone), id=alone)]

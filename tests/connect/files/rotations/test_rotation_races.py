@@ -80,7 +80,7 @@ class RotatedLog:
         self.write()
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", sorted({*seed_range("rotation_seeds", test=12, prove=5000), 192}))
 def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"

@@ -181,6 +181,7 @@ def test_a_sink_without_epochs_warns_if_its_last_record_is_removed_and_its_group
     assert not node.rig.once(node.config).counts["unconfirmed_offsets"]
 
 
+@pytest.mark.essential
 def test_a_shorter_log_stops_a_sink_with_offsets_of_an_earlier_release(node: Node, sqlite: Target) -> None:
     node.lose_written_records()
     sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")

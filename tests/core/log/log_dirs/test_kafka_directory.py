@@ -16,7 +16,7 @@ from tests.support import requirements
 from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic
 
-# `make test` has the same with whole brokers: tests/interop/storage/test_kafka_directory.py.
+# `make test-all` has the same with whole brokers: tests/interop/storage/test_kafka_directory.py.
 pytestmark = [pytest.mark.external, pytest.mark.prove]
 
 

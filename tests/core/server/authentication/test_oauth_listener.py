@@ -73,7 +73,7 @@ def test_a_good_token_lets_in_for_as_long_as_it_lasts(broker: InProcessBroker) -
             assert wire.call(MetadataRequest(topics=[]), MetadataResponse, 9).controller_id == 1
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("what", REFUSED)
 def test_an_invalid_token_fails_the_login_and_is_not_logged(
     broker: InProcessBroker, what: str, caplog: pytest.LogCaptureFixture

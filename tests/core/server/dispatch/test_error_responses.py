@@ -78,7 +78,7 @@ def decoded(api: ApiSpec, answer: Any, version: int) -> Any:
     return message
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("api", APIS.values(), ids=lambda api: api.name)
 def test_every_version_of_every_api_can_be_refused(api: ApiSpec) -> None:
     for version in range(api.min_version, api.max_version + 1):

@@ -73,7 +73,7 @@ def topic(wire: Wire) -> Topic:
 # -- bytes
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("version", range(4, 19))
 def test_stored_batches_come_back_in_every_version(wire: Wire, topic: Topic, version: int) -> None:
     part = fetch_one(wire, topic, version=version)

@@ -80,7 +80,7 @@ def test_an_object_is_read_as_it_was_written_last(store, size):
     assert store.get("a/0.log").content == content
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("name", ["a.b", "a..b", "...", ".a", "a.", "_a_", "-a", "-", "a.json", "a.lock", "a.tmp"])
 def test_every_topic_name_is_a_folder(store, name, unlists_folders):
     store.put(f"topics/{name}/-_id/0.log", b"records")

@@ -26,7 +26,7 @@ PATTERNS = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("source", PATTERNS)
 def test_patterns_match_as_in_python(source: str) -> None:
     pattern, theirs, random = compiled(source), re.compile(source.replace("$", r"\Z")), Random(1)

@@ -33,7 +33,7 @@ def read(kind, text):
     return rows, rows.row(json_payload(b'{"c":%s}' % text.encode()))
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("kind", "given", "written"),
     [

@@ -88,13 +88,13 @@ def prague() -> SampleRows:
     return SampleRows(COLUMNS, "Europe/Prague")
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("sql", listed(NATIVE))
 def test_common_operators_need_no_query(utc: SampleRows, sql: str) -> None:
     assert not isinstance(utc.check(sql), ColumnFunctionExpr)
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("sql", listed(IN_DUCKDB))
 def test_other_expressions_are_evaluated_by_duckdb(prague: SampleRows, sql: str) -> None:
     assert isinstance(prague.check(sql), ColumnFunctionExpr)
