@@ -96,7 +96,7 @@ def take_map() -> None:
     with tempfile.TemporaryDirectory() as folder, Chromium() as chromium, chromium.tab(MAP) as tab:
         log, chance = Path(folder) / "app.log", random.Random(7)
         settings: dict[str, str | None] = {"connectors.log-files.file": str(log), "topics.log-events.partitions": "3"}
-        settings |= {f"{part}.listener": "127.0.0.1:0" for part in ("broker", "registry", "connect", "console")}
+        settings |= {f"{part}.listener": "127.0.0.1:0" for part in ("broker", "registry", "connect", "console", "sql")}
         with moldau_up(ROOT / "examples" / "log_pipeline", Path(folder) / "data", settings=settings) as platform:
             addresses = platform.addresses()
             alerts = Connection.build(addresses["broker"], "").consumer(

@@ -50,7 +50,7 @@ def main(options: argparse.Namespace) -> None:
         "streams.log-counts.listener": options.http or None,
         "streams.log-counts.state.dir": str(data / "state"),
     }
-    flags = ["--without=console", "--without=registry", *(["--once"] if options.once else [])]
+    flags = ["--without=console", "--without=registry", "--without=sql", *(["--once"] if options.once else [])]
     with moldau_up(HERE, data, *flags, settings=settings, LOG_FILES=options.files, DATABASE_URL=url) as platform:
         while platform.process.poll() is None:
             platform.wait(None if options.once else 5)

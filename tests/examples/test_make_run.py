@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.request import urlopen
 
+import psycopg
 import pytest
 
 from tests.support.brokers.process import clean_environment
@@ -40,6 +41,9 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
         wait_until_records_move(addresses, NODES)
         with urlopen(addresses["console"], timeout=60) as page:
             assert b"log-counts" in page.read()
+        with psycopg.connect(f"{addresses['sql']}/moldau") as dashboard:
+            query = 'SELECT count(*) FROM "log-events" WHERE file = %s'
+            assert dashboard.execute(query, [str(log)]).fetchall() == [(5,)]
     with closing(sqlite3.connect(data / "logs.db")) as database:
         by_file = dict(database.execute("select file, count(*) from log_events group by file"))
         ((counted,),) = database.execute("select sum(n) from log_counts")

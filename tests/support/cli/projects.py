@@ -23,7 +23,7 @@ def free_ports(project: Path) -> list[str]:
     sections = tomllib.loads((project / "platform.toml").read_text())
     return [
         f"--set={each}.listener=127.0.0.1:0"
-        for each in ("broker", "registry", "connect", "console")
+        for each in ("broker", "registry", "connect", "console", "sql")
         if each in sections
     ]
 
