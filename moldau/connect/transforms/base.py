@@ -164,6 +164,8 @@ class Transform(_Configured, ABC):
     # Set while a batch has excerpts of messages. It collects each message in which the transform has only masked the
     # values of other fields, with the result.
     masked_messages: dict[str, str] | None = None
+    # Maps a record's id() to the dotted names of its excerpts, which are searched for copies like `message`.
+    excerpt_fields: Mapping[int, Collection[str]] = {}
     former_names: Mapping[str, str] = {}  # the original name of each parsed field that an earlier step renames
     gets_log_records = False  # whether the current records entered the first step as parsed log lines
 

@@ -228,7 +228,7 @@ class Chain:
         is_marked = has_marks(records)
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
-            self._excerpts.before_step(step)
+            self._excerpts.before_step(step, result.records, [0] * given if is_preview else result.origins)
             apply: Apply = step.transform.apply
             if self.call_user_code is not None and step.is_user_code:
                 apply = partial(self.call_user_code, apply)

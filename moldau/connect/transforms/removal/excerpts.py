@@ -106,12 +106,20 @@ class ExcerptRemoval:
                 if origin in self._by_origin:
                     record.value = fields
 
-    def before_step(self, step: Step) -> None:
-        """Ask a step for the messages in which it masks other fields' values. Such a message counts as kept."""
-        step.transform.masked_messages = {} if self._by_origin else None
+    def before_step(self, step: Step, records: Sequence[Record], origins: Sequence[int]) -> None:
+        """Prepare a step to mask other fields' values alike in a message and its excerpts, which then stay."""
+        if not self._by_origin:
+            return
+        step.transform.masked_messages = {}
+        step.transform.excerpt_fields = {
+            id(record): [".".join(map(str, path)) for path in tracked.by_path]
+            for record, origin in zip(records, origins, strict=True)
+            if (tracked := self._by_origin.get(origin))
+        }
 
     def after_step(self, step: Step, records: Sequence[Record], origins: Sequence[int]) -> None:
         """Remove the excerpts whose text a step has hidden. `origins` has the index of each record's input."""
+        step.transform.excerpt_fields = {}
         if step.transform.parses and not step.is_user_code:
             for record, origin in zip(records, origins, strict=True):
                 self._after_parse(step, record, origin)

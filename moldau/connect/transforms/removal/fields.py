@@ -227,7 +227,7 @@ class FieldRemoval:
                 named=self.named,
                 replacement=self._replacement,
                 line_field=self._transform.line_field(kept),
-                parsed_fields=self._transform.earlier_parsed,
+                parsed_fields=(*self._transform.earlier_parsed, *self._transform.excerpt_fields.get(id(record), ())),
                 shortest_number=_SHORTEST_NUMBER,
             )
 

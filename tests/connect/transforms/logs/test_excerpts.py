@@ -118,8 +118,15 @@ def test_a_named_excerpt_stays(steps: list[tuple[str, dict[str, str]]]) -> None:
 
 def test_a_message_with_a_masked_copy_of_another_field_counts_as_kept() -> None:
     line, drop = f"{STRUCTLOG} user=ann", ("DropFields", {"fields": "user"})
-    assert published(line, drop, ("AddFields", {"fields.a": "b"}))["to"] == "ann@example.com"
+    assert published(line, drop, ("AddFields", {"fields.a": "b"}))["to"] == "[REDACTED]@example.com"
     assert "to" not in published(line, drop, DROP)
+
+
+def test_a_short_value_that_is_masked_in_the_message_is_masked_in_its_excerpts() -> None:
+    line = "2026-11-24 14:49:01 UTC [7] ann@shop LOG:  statement: set role ann"
+    value = published(line, ("DropFields", {"fields": "user"}))
+    assert value["message"].endswith("set role [REDACTED]")
+    assert value["statement"] == "set role [REDACTED]"
 
 
 def test_an_empty_excerpt_is_not_confused_with_other_empty_fields() -> None:
