@@ -48,10 +48,10 @@ class Probe(NamedTuple):
 # No program notices a new setting or a new member in a command's JSON. A new field of a record reaches strict readers
 # and tables, and can leak data.
 PROBES = {
-    "interface": Probe("slow", allows_additions=True),
-    "settings": Probe("slow", allows_additions=True),
-    "log_records": Probe("slow", allows_additions=False),
-    "view_rows": Probe("slow", allows_additions=False),
+    "interface": Probe("essential", allows_additions=True),
+    "settings": Probe("essential", allows_additions=True),
+    "log_records": Probe("essential", allows_additions=False),
+    "view_rows": Probe("essential", allows_additions=False),
     "view_topics": Probe("external", allows_additions=False),
     "sink_tables": Probe("external", allows_additions=False, servers=_database_servers),
     "commands": Probe("external", allows_additions=True),

@@ -55,12 +55,12 @@ def newly_required(released, today):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_new_parameters_and_flags_are_optional():
     assert newly_required(read_recording("interface"), output_today("interface")) == []
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_new_settings_are_optional():
     today = output_today("settings")
     for owner, released in read_recording("settings").items():
