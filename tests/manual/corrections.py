@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 class Correction(NamedTuple):
     release: str  # its commit; the entry has no effect after the next release
-    page: str  # such as "docs/sql/joins.md"
+    page: str  # such as "docs/sql/joins.md", or the source file of a docstring
     released_text: str
     todays_text: str
     reason: str

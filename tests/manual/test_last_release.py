@@ -4,6 +4,9 @@
 same samples, its run in `test_samples.py` counts for both.
 """
 
+import ast
+import doctest
+import importlib
 import re
 import subprocess
 
@@ -16,6 +19,8 @@ from tests.manual.secured_platform import FILE, SECURITY_PAGE
 from tests.manual.shell import commands_of
 from tests.manual.test_samples import PAGES, follow
 from tests.support.brokers.earlier_releases import RELEASES, source_of
+from tests.support.public_objects import MODULES, PACKAGES, exported
+from tests.test_docstrings import run_example
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT
 
 pytestmark = pytest.mark.external
@@ -44,7 +49,7 @@ def runnable_content(page, docs):
 
 def inputs_of(page):
     """Return a page's blocks and directives, without the output that they show."""
-    inputs = []
+    inputs = re.findall(r">>> .*", page.read_text())
     for sample in samples_of(page):
         if sample.parsed.get("language") == "console":
             inputs += [command.text for command in commands_of(sample.parsed["source"])]
@@ -92,6 +97,36 @@ def test_the_released_samples_are_unchanged_or_run_as_shown(released_root, today
         done = follow(page, docs)
         advice = f"A sample of release {RELEASE} fails. Fix the package, or see tests/manual/corrections.py."
         assert done.returncode == 0, f"{advice}\n{done.stdout}"
+
+
+def docstrings_with_examples(folder):
+    """Return the docstrings below a folder that have examples, by the code and output of those examples."""
+    docstrings = {}
+    sources = (path.read_text() for path in sorted(folder.rglob("*.py")))
+    for node in (node for source in sources if ">>>" in source for node in ast.walk(ast.parse(source))):
+        if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            docstring = ast.get_docstring(node) or ""
+            if examples := doctest.DocTestParser().get_examples(docstring):
+                docstrings[tuple((example.source, example.want) for example in examples)] = docstring
+    return docstrings
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_the_released_examples_of_the_reference_are_unchanged_or_run_as_shown(released_root, package):
+    """The reference is generated from docstrings. `tests/test_docstrings.py` runs today's examples."""
+    folder = package.replace(".", "/")
+    released = docstrings_with_examples(released_root / folder)
+    assert released
+    if released.keys() <= docstrings_with_examples(ROOT / folder).keys():
+        return
+    shared = {"__name__": __name__}
+    for module in (importlib.import_module(name) for name in MODULES if name.startswith(package)):
+        shared |= {name: getattr(module, name) for name in exported(module)}
+    # The other examples use what the package's docstring defines.
+    introduction = ast.get_docstring(ast.parse((released_root / folder / "__init__.py").read_text()))
+    reports = [run_example(package, introduction, shared)]
+    reports += [run_example(package, text, dict(shared)) for text in released.values() if text != introduction]
+    assert not any(reports), "".join(reports)
 
 
 def test_the_released_pages_are_found(released_root):
