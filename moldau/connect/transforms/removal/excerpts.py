@@ -1,8 +1,8 @@
 """Removes a log record's excerpts when a transform hides the text that they were read from.
 
 An excerpt is a field that repeats a part of `message`; see `parsing.excerpts`. It stays only while the rest of the
-record still shows its text, or if a step names it. The rule is checked on each step's results, so it holds for every
-transform, including users' code.
+record still shows its text, or while a later step names it. It is published without its text only if the job asks to keep
+it. The rule is checked on each step's results, so it holds for every transform, including users' code.
 
 An excerpt is recognized by the identity of its value. It is therefore found after a step has nested or flattened the
 record, and is not confused with an equal field that a step has set itself.
@@ -10,8 +10,11 @@ record, and is not confused with an equal field that a step has set itself.
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
+import re
+import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -24,6 +27,7 @@ from moldau.connect.records import Texts
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.removal.copies import MASK
+from moldau.connect.transforms.removal.fields import MasksCopies
 from moldau.connect.transforms.schemas import SchemaFitter
 from moldau.connect.transforms.step import Step
 from moldau.core.base.log_limiter import LogLimiter
@@ -31,6 +35,7 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger(__name__)
 
 Path = tuple[Any, ...]
+_QUOTED_NAME = re.compile(r"""["'<]([\w.-]+)["'>]""")  # also matches the name of a regular expression's group
 
 
 class _Excerpt(NamedTuple):
@@ -39,7 +44,7 @@ class _Excerpt(NamedTuple):
     name: str
     label: str
     message: str
-    is_named: bool
+    is_kept: bool
     value: Any = None
 
     def is_shown_in(self, text: str) -> bool:
@@ -79,8 +84,12 @@ class ExcerptRemoval:
 
     def __init__(self, steps: Sequence[Step], parser: str | None) -> None:
         self._parser = None if all(map(_keeps_message, steps)) else parser
-        readers = [reader for step in steps for reader in (step.transform, step.predicate) if reader is not None]
-        self._named = {field.name for reader in readers for field in reader.named_fields}
+        self._kept = {name for step in steps for name in _kept_names(step)}
+        self._names = {step.name: _names_in(step) for step in steps}
+        self._later_names = {
+            step.name: {name for later in steps[index + 1 :] for name in self._names[later.name]}
+            for index, step in enumerate(steps)
+        }
         self._by_origin: dict[int, _Tracked] = {}
         self._fitter = SchemaFitter()
         self._warnings = LogLimiter(logger)
@@ -112,7 +121,7 @@ class ExcerptRemoval:
             return
         step.transform.masked_messages = {}
         step.transform.excerpt_fields = {
-            id(record): [".".join(map(str, path)) for path in tracked.by_path]
+            id(record): list(map(_dotted, tracked.by_path))
             for record, origin in zip(records, origins, strict=True)
             if (tracked := self._by_origin.get(origin))
         }
@@ -123,7 +132,7 @@ class ExcerptRemoval:
         if step.transform.parses and not step.is_user_code:
             for record, origin in zip(records, origins, strict=True):
                 self._after_parse(step, record, origin)
-        if not self._by_origin or (step.transform.filters and not step.is_user_code):
+        if not self._by_origin or (step.transform.filters and not step.is_user_code and not self._names[step.name]):
             return
         paths: dict[int, dict[Path, _Excerpt]] = {}
         for record, origin in zip(records, origins, strict=True):
@@ -137,7 +146,7 @@ class ExcerptRemoval:
         """Track the excerpts of a message among `fields`, which are at the path `parent` of a record's value."""
         for name, label in excerpts_of(fields, message, parser).items():
             path = (*parent, name)
-            excerpt = _Excerpt(name.rstrip("_").lower(), label, message, ".".join(path) in self._named)
+            excerpt = _Excerpt(name.rstrip("_").lower(), label, message, ".".join(path) in self._kept)
             self._by_origin.setdefault(origin, _Tracked()).add(excerpt, fields, path)
 
     def _after_parse(self, step: Step, record: Record, origin: int) -> None:
@@ -153,7 +162,7 @@ class ExcerptRemoval:
                 spare = f"{name}_"
                 if (excerpt := tracked.find(name, value)) and spare in fields and (spare,) not in tracked.by_path:
                     fields[name] = fields[spare]
-                    tracked.add(excerpt._replace(is_named=spare in self._named), fields, (spare,))
+                    tracked.add(excerpt._replace(is_kept=spare in self._kept), fields, (spare,))
                     self._fit_schema(record)
         for name in ("message", "message_"):
             self._track(origin, fields, fields.get(name), settings["parser"], parent)
@@ -167,9 +176,10 @@ class ExcerptRemoval:
         for path, fields in _leaves(record.value, ()):
             name, value = path[-1], fields[path[-1]]
             if type(value) is str and path in tracked.by_path and id(value) not in tracked.by_id:
-                # A partly masked excerpt is still an excerpt.
+                # An excerpt is still an excerpt after masking, or after user code has rewritten it without naming it.
                 is_masked = transform.removes_data or MASK in value
-                if is_masked and name not in new_names:
+                is_unknown_to_code = step.is_user_code and name not in self._names[step.name]
+                if (is_masked or is_unknown_to_code) and name not in new_names:
                     tracked.add(tracked.by_path[path], fields, path)
             if excerpt := tracked.find(name, fields[name]):
                 if transform.masked_messages and (message := transform.masked_messages.get(excerpt.message)):
@@ -178,11 +188,11 @@ class ExcerptRemoval:
             elif type(value) is str:
                 texts.append(value)
         rest = "\n".join(texts)
-        hidden = {path for path, excerpt in excerpts.items() if not (excerpt.is_named or excerpt.is_shown_in(rest))}
+        hidden = {path for path, excerpt in excerpts.items() if not (excerpt.is_kept or excerpt.is_shown_in(rest))}
         if step.keeps_excerpts:
             for path in hidden:
-                tracked.by_id[id(excerpts[path].value)] = excerpts[path] = excerpts[path]._replace(is_named=True)
-        elif hidden:
+                tracked.by_id[id(excerpts[path].value)] = excerpts[path] = excerpts[path]._replace(is_kept=True)
+        elif hidden := {path for path in hidden if _dotted(path) not in self._later_names[step.name]}:
             record.value = _without(record.value, hidden, ())
             self._fit_schema(record)
             transform.counts["excerpts_removed"] += len(hidden)
@@ -197,12 +207,36 @@ class ExcerptRemoval:
     def _warn(self, step: Step) -> None:
         if step.name not in self._warnings.logged:
             self._warnings.warn(
-                "The transform %s hides text of `message`, so the fields that were parsed from that text are removed "
-                "too, and counted as excerpts_removed. To keep them, set transforms.%s.keeps.excerpts=true.",
+                "After the transform %s, fields such as `statement` are removed, because the text of `message` that "
+                "they repeat is hidden. They are counted as excerpts_removed. To keep one, name it in `except` of "
+                "DropFields. To publish all of them with that text, set transforms.%s.keeps.excerpts=true.",
                 step.name,
                 step.name,
                 key=step.name,
             )
+
+
+def _kept_names(step: Step) -> set[str]:
+    """Return the fields that a step renames, or lists without wildcards as fields to keep."""
+    transform = step.transform
+    names = {old for old, _ in transform.old_and_new_names}
+    if isinstance(transform, MasksCopies):
+        names.update(field.name for field in transform.named_fields if transform.keeps(field.name))
+    return names
+
+
+def _names_in(step: Step) -> set[str]:
+    """Return the fields that a step's settings name, and the quoted names in the module of its user code."""
+    readers = filter(None, (step.transform, step.predicate))
+    names = {field.name for reader in readers for field in reader.named_fields}
+    if step.is_user_code:
+        with suppress(KeyError, OSError, TypeError):  # Code without a source file names nothing.
+            names.update(_QUOTED_NAME.findall(inspect.getsource(sys.modules[step.type.split(":")[1]])))
+    return names
+
+
+def _dotted(path: Path) -> str:
+    return ".".join(map(str, path))
 
 
 def _keeps_message(step: Step) -> bool:
