@@ -10,6 +10,7 @@ event's `before` values.
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -42,6 +43,8 @@ from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.serialization.changes.placeholder import Placeholder
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from moldau.serialization.retractions import has_retraction, is_retraction
+
+logger = logging.getLogger("moldau.connect")
 
 _Events = Sequence[tuple[SinkRecord, EventKind | None]]
 
@@ -172,6 +175,13 @@ class BatchWriter:
         for index in undeclared:
             if is_audit_row(self._options, table, records[index]):
                 kinds[index] = None
+        is_guess = table is None and self._options.envelopes == "auto" and self._options.pk_mode == "record_key"
+        if is_guess and self._options.creates and any(kinds[index] for index in undeclared):
+            logger.warning(
+                "The records for the new table %s look like change events, so it gets only the fields of `after`. "
+                "To store the whole records instead, set moldau.envelopes=store, and start again with a new table",
+                name,
+            )
         return kinds
 
     def _by_table(self, records: Sequence[SinkRecord]) -> Iterator[tuple[TableName, list[SinkRecord]]]:

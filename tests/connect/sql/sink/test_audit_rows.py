@@ -42,6 +42,11 @@ def test_a_sink_that_is_told_to_store_the_operation_stores_rows(sqlite, settings
     assert sqlite.sql("SELECT id, op FROM t ORDER BY id") == STORED
 
 
+def test_a_new_table_that_gets_only_the_changed_rows_is_reported_once(sqlite, caplog):
+    run(sqlite, BY_KEY, trail(name="a"), batch=1)
+    assert caplog.text.count("moldau.envelopes=store") == 1
+
+
 def test_the_id_may_be_only_in_the_key(sqlite):
     records = numbered(*(record(key, op, {"id": 40, "name": "a"}) for key, op in STORED))
     run(sqlite, BY_KEY | {"fields.whitelist": "id,op"}, records)
