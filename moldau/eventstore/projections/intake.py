@@ -132,7 +132,7 @@ class Intake:
                 "Otherwise, pass skips=%s to its Projection to turn this warning off",
                 self.view,
                 sorted(lost),
-                sorted({*self.skips, *lost}),
+                sorted({*self.skips, *lost}, key=str),
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:

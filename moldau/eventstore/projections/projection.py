@@ -183,8 +183,7 @@ class Projection:
             EventsDeleted: Events after the checkpoint were deleted, and `skip_deleted` is false.
             EventsLost: The view was built from events that no longer exist, and must be rebuilt.
             StoreError: The view does not fit the topic or the database, has skipped events that now have a handler,
-                needs a handler for `Deleted`, has reached `max_parked`, or skips a type that the live version has
-                applied; or SQLAlchemy is not installed.
+                needs a handler for `Deleted`, or has reached `max_parked`; or SQLAlchemy is not installed.
             ValueError: The list of stores is empty, or has a topic twice.
         """
         _require_sqlalchemy()
