@@ -40,7 +40,7 @@ def states(api: Api) -> dict[str, str]:
     }
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_changes_and_target_states_survive(rig: ConnectRig, tmp_path: Path) -> None:
     path = tmp_path / "state" / "connectors.json"
     with started(rig, path, rig.source(name="of-a-file")) as api:

@@ -109,7 +109,7 @@ def sample_driver():
     return driver
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 @pytest.mark.parametrize("version", ["0.4", "0.5"])
 def test_joins_continue_with_stored_state_and_without_their_input(version, monkeypatch):
     def outputs(driver):

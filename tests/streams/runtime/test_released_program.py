@@ -23,7 +23,7 @@ from tests.streams.brokers import small_broker
 from tests.support.apps.connect_cluster import committed_records, committed_values
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.essential
 
 SAMPLE = Path(__file__).with_name("program_8e0d02014.tar.xz")
 # The sample has the program's fingerprints, so the program must not be edited.

@@ -207,6 +207,7 @@ def test_a_rebuild_brings_back_the_rows_of_a_longer_interval():
     assert [shop.ids_at(0), shop.ids_at(5)] == [[1, 2], [2]]
 
 
+@pytest.mark.essential
 def test_a_stored_row_has_its_documented_format():
     shop = Shop(IDS)
     shop.sell(1, 0)

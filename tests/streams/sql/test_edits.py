@@ -92,6 +92,7 @@ def test_a_topic_cannot_have_both_appended_and_updated_rows(old, new):
     assert len(driver.read("other")) == 2
 
 
+@pytest.mark.essential
 def test_offsets_that_a_release_without_sql_has_committed_need_a_rebuild(caplog, monkeypatch):
     script = SCRIPT + "CREATE MATERIALIZED VIEW v AS SELECT price FROM bids"
     driver = started(script)

@@ -19,7 +19,7 @@ INSERT INTO moldau_connect_offsets VALUES ('out', 'moldau:wrong unmatched_rows m
 """
 
 
-@pytest.mark.slow
+@pytest.mark.essential
 def test_a_stored_wrong_copy_is_shown_until_its_row_is_deleted(rig: ConnectRig, tmp_path: Path) -> None:
     config = {"name": "out", "connector.class": "JdbcSink", "topics": "lines"}
     with closing(sqlite3.connect(tmp_path / "copy.db")) as database, rig.worker() as worker:

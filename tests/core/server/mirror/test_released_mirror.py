@@ -14,7 +14,7 @@ from tests.support.mirrors import promote_mirror, wait_until_caught_up
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 from tests.support.workloads.producer_load import committed_offsets, read_all
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.essential
 
 STORED_ADDRESS = "source.invalid:9092"
 SETTINGS = {
