@@ -101,16 +101,23 @@ class Execution:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
             stack.enter_context(self._run.stopped_by_interrupt())
-            text = self._text
-            if any(table.uses_json for table in self._tables.values()):
-                from moldau.sql.views.json_queries import with_json_values  # only queries over views need it
-
-                text = with_json_values(self._run, text, self._parameters)
+            text = self._text_for_views()
             if self._omits_scans(text) and self._search():
                 raise ColumnsChanged
             self._warn()
             relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(text, params=self._parameters)
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
+
+    def _text_for_views(self) -> str:
+        """Return the statement, rewritten to compare the JSON and the times in views by their values."""
+        uses_json = any(table.uses_json for table in self._tables.values())
+        if not uses_json and not any(table.compares_text_times for table in self._tables.values()):
+            return self._text
+        from moldau.sql.views.json_queries import warn_of_json_text, with_json_values  # only these queries need it
+
+        if uses_json:
+            warn_of_json_text(self._run, self._text)
+        return with_json_values(self._run, self._text, self._parameters)
 
     def _omits_scans(self, text: str) -> bool:
         """Return whether DuckDB has optimized away part of the plan.

@@ -55,8 +55,9 @@ class ScannedTable:
     `scan` is called once for each use of the table in a query, on any thread. `select` is the SQL that turns the
     scanned rows into the table that users see. In it, the last `{}` stands for the scanned rows.
 
-    Two fields are only for materialized views. `uses_json` says that the query may use a column that is declared as
-    JSON. `with_inferred_types` returns the same rows for a statement that fails with the declared types.
+    Some fields are only for materialized views. `uses_json` says that the query may use a column that is declared as
+    JSON, and `compares_text_times` that it may compare a text column with a time.
+    `with_inferred_types` returns the same rows for a statement that fails with the declared types.
     """
 
     schema: pa.Schema
@@ -65,6 +66,7 @@ class ScannedTable:
     inference: Inference | None = None
     rows: int | None = None  # The estimated row count. DuckDB uses it to choose which side of a join to keep in memory.
     uses_json: bool = False
+    compares_text_times: bool = False
     with_inferred_types: Callable[[], ScannedTable] | None = None
 
 

@@ -16,6 +16,7 @@ import duckdb
 
 from moldau.sql.syntax import Node, call, replace, walk
 from moldau.sql.views.scopes import Scope, column_reference, derived_table, scalar_subquery
+from moldau.sql.views.text_times import TIME_TEXT, compare_as_times
 
 # A number is compared as a DOUBLE and then as a HUGEINT, which keeps both fractions and long ids exact.
 MACROS = """
@@ -49,7 +50,7 @@ _ISO_TIME = re.compile(r"\d{4}-\d\d-\d\d([T ][\d:.+Z-]+)?")
 _TEXT_TYPE = re.compile(r"VARCHAR|ENUM\(.*\)")
 _INDEX_WARNING = (
     "an index into a JSON array counts from 0, but from 1 if the query needs inferred types, as in tags[1] = 'a'; "
-    "->0 and ->>0 always select the first element"
+    "->0 and ->>0 always select the first element, and with --infer-view-types, [1] always does"
 )
 
 
@@ -81,7 +82,10 @@ class JsonOperands:
                 self._wrap_values(_ORDER, [term])
             case {"class": "COMPARISON" | "BETWEEN"} | {"type": "COMPARE_IN" | "COMPARE_NOT_IN"}:
                 operands = _operands(node)
-                self._compare(operands, operands, is_range="THAN" in node["type"] or node["class"] == "BETWEEN")
+                if self._compares_text_with_times(operands):
+                    compare_as_times(node, operands)
+                else:
+                    self._compare(operands, operands, is_range="THAN" in node["type"] or node["class"] == "BETWEEN")
             case {"subquery_type": "ANY", "child": child, "subquery": {"node": query} as subquery}:
                 self._compare_with_rows(child, query, subquery)
             case {"type": "OPERATOR_IS_NULL" | "OPERATOR_IS_NOT_NULL", "children": children}:
@@ -100,6 +104,11 @@ class JsonOperands:
             case {"function_name": name} if not _TAKES_JSON.fullmatch(name.lower()):
                 if any(map(self.is_value, _operands(node))):
                     self._convert_call(node, name.lower())
+
+    def _compares_text_with_times(self, operands: list[Node]) -> bool:
+        column, *others = operands
+        are_times = all(TIME_TEXT.fullmatch(self._constant_text(other) or "") for other in others)
+        return are_times and column["class"] == "COLUMN_REF" and self._type_of(column) == "VARCHAR"
 
     def _compare(self, operands: list[Node], models: list[Node], *, is_range: bool) -> None:
         """Convert compared JSON values to the type of the other operands. `models` give the operands' types."""

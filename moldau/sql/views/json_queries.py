@@ -17,9 +17,21 @@ from moldau.sql.run import QueryRun
 from moldau.sql.syntax import Node, call, parse, unparse
 from moldau.sql.views.json_operands import MACROS, JsonOperands, needs_real_type
 from moldau.sql.views.scopes import Describer, Scope, column_reference, derived_table
+from moldau.sql.views.text_times import TIME_MACROS
 
 _QUERY_START = re.compile(rb"(?i)(\(\s*)*(SELECT|WITH|FROM)\b")
 _DEPTH_CHANGES = {b"(": 1, b")": -1}
+_KEEPS_JSON_TEXT = re.compile(r"(?i)\b(CREATE\s+(\w+\s+){0,3}TABLE|PIVOT)\b")
+_JSON_TEXT_WARNING = (
+    "in a created table and in PIVOT, a view's JSON is compared and sorted as JSON text, with its quotes; "
+    "read members with ->> and cast numbers, or use --infer-view-types"
+)
+
+
+def warn_of_json_text(run: QueryRun, text: str) -> None:
+    """Warn if a statement passes JSON to a place that `with_json_values` cannot rewrite."""
+    if _KEEPS_JSON_TEXT.search(text):
+        run.warn(_JSON_TEXT_WARNING)
 
 
 def with_json_values(run: QueryRun, text: str, parameters: Any) -> str:
@@ -29,7 +41,7 @@ def with_json_values(run: QueryRun, text: str, parameters: Any) -> str:
     """
     pairs = parameters.items() if isinstance(parameters, Mapping) else enumerate(parameters or (), 1)
     describer = Describer(run.engine, {str(name).lower(): value for name, value in pairs})
-    run.engine.execute(MACROS)
+    run.engine.execute(MACROS + TIME_MACROS)
     statement = text.encode()
     for start, end, query in reversed(list(_queries(run.engine, statement))):
         if describer.columns(query):

@@ -20,6 +20,7 @@ from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicRe
 from moldau.sql.views.cache import ViewCache
 from moldau.sql.views.inferred_types import inferred_table
 from moldau.sql.views.rows import ViewRows
+from moldau.sql.views.text_times import TIME_COMPARISON
 
 
 def view_table(
@@ -40,9 +41,11 @@ def view_table(
     used = list(filter(usage.may_use, view.columns))
     # A column that is read only with ->> gives text, so such a query is spared the time for rewriting it.
     read_directly = [column for column in used if usage.names(column, after=r'(?!["\s]*->>)')]
+    texts = [column for column in used if str(rows.types[column]) == "VARCHAR"]
     return replace(
         declared,
         uses_json=any("JSON" in str(rows.types[column]) for column in read_directly),
+        compares_text_times=any(usage.names(column, after=TIME_COMPARISON) for column in texts),
         with_inferred_types=partial(inferred_table, run, rows, declared, used),
     )
 

@@ -306,3 +306,25 @@ def test_the_postgres_port_returns_the_types_that_it_has_described(database, par
         parameter = parameter_value(own.duckdb, postgres_type(described.parameter_types[0]).oid, value, False)
         result = queries.query(text, [parameter], {})
         assert ([n for n, _ in result.rows()], result.types) == ([1], described.types)
+
+
+@pytest.mark.parametrize(
+    ("condition", "parameters", "expected"),
+    [
+        ("sent BETWEEN '2026-03-02 00:00:00' AND '2026-03-02 23:59:59'", None, [0, 1, 2]),
+        ("sent >= '2026-03-02 12:00'", None, [1, 3]),
+        ("sent >= ? AND n < ?", ["2026-03-02 12:00", 3], [1]),
+        ("sent = '2026-03-02 09:00'", None, [0]),
+        ("sent >= '2026-03-02T14:30'", None, [1, 3]),  # times in the same form are compared as text
+    ],
+)
+def test_a_text_is_compared_with_a_time_of_another_form_as_a_time(database, topics, condition, parameters, expected):
+    times = ["2026-03-02T09:00:00Z", "2026-03-02T15:00:00+01:00", "2026-03-02", "never"]
+    rows = [{"n": n, "sent": sent} for n, sent in enumerate(times)]
+    view = view_of(topics, rows, columns={"n": "INTEGER", "sent": "VARCHAR"})
+    result = database.query(f"SELECT sent FROM {view} WHERE {condition} ORDER BY n", parameters)
+    assert result.rows() == [(times[n],) for n in expected]
+
+
+def test_a_copy_of_json_members_gets_a_warning(database):
+    assert "as JSON text" in str(database.query('CREATE TEMP TABLE members AS SELECT doc.a FROM "json"').warnings)
