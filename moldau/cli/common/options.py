@@ -221,7 +221,7 @@ def without_foreign_profile(connection: Connection, servers: str, own_settings: 
             )
         return connection.with_settings({"bootstrap.servers": ",".join(shared)})
     reason = "the program or file has its own login" if shared else f"it is for {connection.bootstrap}"
-    message(f"note: the current profile is not used for {servers}, because {reason}; to use its login, add {advice}")
+    message(f"note: the current profile is not used for {servers}, because {reason}; to use it anyway, add {advice}")
     file, pairs = properties_text(params.get("command_config")), dict(params.get("client_settings", ()))
     return Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, connection.timeout_s)
 

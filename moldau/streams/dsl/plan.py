@@ -34,7 +34,9 @@ from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windowing import check_early_results
 from moldau.streams.faust_apps.changelog import FaustChangelog
 
-REORDER_ADVICE = "set moldau.sql.join.order=linked, and start with --rebuild-all"
+REORDER_ADVICE = (
+    "write it to a new topic, give its sinks new tables, set moldau.sql.join.order=linked, and start with --rebuild-all"
+)
 
 
 @dataclass(eq=False, slots=True)

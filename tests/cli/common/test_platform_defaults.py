@@ -273,7 +273,7 @@ def test_the_current_profile_gives_its_login_only_to_its_own_cluster(start, addr
         ("SSL://127.0.0.1", {}, "SSL://127.0.0.1", "pw", ""),
         (f"{OTHER}, LOCALHOST", {}, "LOCALHOST", "pw", "lacks the other servers"),
         ("127.0.0.1", {"sasl.password": "own"}, "127.0.0.1", "own", "has its own login"),
-        (OTHER, {}, OTHER, None, f"it is for {DEFAULT}; to use its login, add --profile p -b {OTHER}"),
+        (OTHER, {}, OTHER, None, f"it is for {DEFAULT}; to use it anyway, add --profile p -b {OTHER}"),
     ],
 )
 def test_a_profile_recognizes_its_servers_in_any_spelling(start, capsys, address, own, servers, password, note):

@@ -40,6 +40,7 @@ from moldau.connect.sql.sink.row_writer import OLD_ROW, RowWriter
 from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows, is_captured
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.placeholder import Placeholder
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from moldau.serialization.retractions import has_retraction, is_retraction
@@ -56,6 +57,7 @@ class BatchWriter:
         self.tables = TargetTables(database, options)
         self.counts: Counter[str] = Counter()  # the counters of the last call of `write`
         self._options = options
+        self._warnings = LogLimiter(logger)
         self._placeholder = Placeholder(options.placeholder)
         wrong = WrongCopies(database, connector, self.counts)
         self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
@@ -177,10 +179,11 @@ class BatchWriter:
                 kinds[index] = None
         is_guess = table is None and self._options.envelopes == "auto" and self._options.pk_mode == "record_key"
         if is_guess and self._options.creates and any(kinds[index] for index in undeclared):
-            logger.warning(
+            self._warnings.warn(
                 "The records for the new table %s look like change events, so it gets only the fields of `after`. "
                 "To store the whole records instead, set moldau.envelopes=store, and start again with a new table",
                 name,
+                key=name,
             )
         return kinds
 

@@ -1,8 +1,8 @@
 """Removes a log record's excerpts when a transform hides the text that they were read from.
 
 An excerpt is a field that repeats a part of `message`; see `parsing.excerpts`. It stays only while the rest of the
-record still shows its text, or while a later step names it. It is published without its text only if the job asks to keep
-it. The rule is checked on each step's results, so it holds for every transform, including users' code.
+record still shows its text, or while a later step names it. It is published without its text only if the job asks to
+keep it. The rule is checked on each step's results, so it holds for every transform, including users' code.
 
 An excerpt is recognized by the identity of its value. It is therefore found after a step has nested or flattened the
 record, and is not confused with an equal field that a step has set itself.
