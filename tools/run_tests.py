@@ -64,14 +64,16 @@ FOLDERS = (
 # Each job spends seconds on its imports. A run of only these tiers is short, and therefore has fewer jobs.
 QUICK_TIERS = {"unit", "essential"}
 QUICK_FOLDERS = (
-    "tests/streams",
     "tests",
-    "tests/core",
-    "tests/core/server",
+    "tests/streams",
     "tests/connect",
+    "tests/core/server",
+    "tests/core",
     "tests/durability",
-    "tests/interop",
     "tests/cli",
+    "tests/conformance",
+    "tests/client",
+    "tests/interop",
 )
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
@@ -130,8 +132,8 @@ def main() -> int:
     folders = QUICK_FOLDERS if QUICK_TIERS.issuperset(arguments.tiers.split(",")) else FOLDERS
     for folder, paths in split(folders, files):
         jobs.append(pytest_job(folder, [*options, "-m", "not alone", *paths], scratch))
-    # Tests with processes wait most of their time, so a core needs several jobs. External servers compute more.
-    jobs_per_core = 3 if "external" in arguments.tiers else 4
+    # Tests with processes wait most of their time, so a core needs several jobs. The other tiers compute more.
+    jobs_per_core = 4 if "slow" in arguments.tiers and "external" not in arguments.tiers else 3
     concurrency = int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12))
     outcomes = run_jobs(jobs, concurrency, scratch)
     if "external" in arguments.tiers:

@@ -202,6 +202,7 @@ def test_an_unexpected_end_of_file_is_not_taken_for_ctrl_c(capsys) -> None:
     assert "marshal data too short" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_help_pages_contain_no_backspace_markers() -> None:
     def pages(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
         context = click.Context(command, info_name=path)

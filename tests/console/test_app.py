@@ -139,6 +139,7 @@ def test_a_login_that_the_broker_revokes_ends_the_session(closed: InProcessBroke
         assert login.ended.is_set()
 
 
+@pytest.mark.slow
 def test_pages_offer_only_what_the_user_is_allowed_to_do(closed: InProcessBroker) -> None:
     with Web({"here": f"127.0.0.1:{closed.port}"}) as web:
         log_in(web, "alice", "secret")

@@ -68,6 +68,7 @@ def test_a_projection_scenario_checks_rows_in_any_order() -> None:
     scenario.then_rows(TABLE, {"balance": 0}, {"balance": 5})
 
 
+@pytest.mark.slow
 def test_a_forgotten_event_in_a_scenario_forgets_its_subject() -> None:
     @dataclass
     class Named:

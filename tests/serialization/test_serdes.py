@@ -141,6 +141,7 @@ def order_class() -> Any:
     return message_factory.GetMessageClass(linked.pool.FindMessageTypeByName("shop.Outer.Order"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("normalize", [False, True])
 def test_confluent_reads_our_protobuf(
     api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf, normalize: bool
@@ -154,6 +155,7 @@ def test_confluent_reads_our_protobuf(
     assert (read.HasField("count"), read.HasField("note"), sorted(read.places)) == (True, False, ["a", "b"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_header", [False, True])
 def test_we_read_the_protobuf_of_confluent(confluent: SchemaRegistryClient, cache_of: CacheOf, in_header: bool) -> None:
     message = order_class()(id=2**64 - 1, state=1, raw=[b"\xff"], count={}, day={"year": 2024, "month": 2, "day": 29})

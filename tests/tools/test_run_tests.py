@@ -112,7 +112,7 @@ def test_needs(): requirements.need("sh")
 
 def test_ctrl_c_reports_the_running_job_and_starts_no_other(tmp_path):
     hanging = "import signal, time\ndef test_hangs(): os.killpg(0, signal.SIGINT); time.sleep(100)"
-    files = {"tests/streams/test_hanging.py": hanging, "tests/test_later.py": "def test_later(): ..."}
+    files = {"tests/streams/test_hanging.py": hanging, "tests/cli/test_later.py": "def test_later(): ..."}
     status, output, ran = run_tests(tmp_path, files, "unit", JOBS="1")
     assert (status, ran) == (130, ["test_hangs"]), output
     assert "pytest tests/streams/test_hanging.py::test_hangs\n" in output

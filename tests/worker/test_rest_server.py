@@ -358,6 +358,7 @@ def test_close_lets_a_request_in_progress_finish() -> None:
         connect(listener)
 
 
+@pytest.mark.slow
 def test_a_stuck_handler_does_not_keep_the_process_alive() -> None:
     program = f"""
 import socket, threading

@@ -201,6 +201,7 @@ def test_a_group_is_applied_exported_and_pruned_with_its_dead_letter_topic(molda
     assert moldau.json("group configs mailers") == []
 
 
+@pytest.mark.slow
 def test_the_operator_declares_a_tenants_queue(capsys, tmp_path):
     file = tmp_path / "queue.toml"
     file.write_text("[tenants.red]\n" + TOPIC.replace("dlq.", "red.dlq.") + GROUP.replace("mailers", '"red.mailers"'))
@@ -353,6 +354,7 @@ def test_nothing_is_applied_if_a_new_topic_cannot_take_dead_letters(moldau, tmp_
     assert "mail" not in [row["name"] for row in moldau.json("topic list")]
 
 
+@pytest.mark.slow
 def test_the_dead_letter_topic_is_mapped_and_its_loss_is_reported(moldau, queue):
     topic = new_topic(queue.wire, name=f"dlq.{queue.group}", errors_deadletterqueue_group_enable="true").name
     queue.configure({"errors.deadletterqueue.topic.name": topic})

@@ -83,6 +83,7 @@ def test_an_unusable_advertised_address_gets_a_hint(host: str, bootstrap: str, s
     assert found.found.startswith(f"broker 1 at {host}:9092")
 
 
+@pytest.mark.slow
 def test_a_certificate_without_the_advertised_address_fails_with_a_hint(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}

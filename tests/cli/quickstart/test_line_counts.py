@@ -82,6 +82,7 @@ def test_an_invalid_state_is_empty(content: bytes) -> None:
     assert LineCounts.decode(content, "", "").nexts == {}
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(deadline=None, max_examples=examples(40))
 def test_redelivery_and_restarts_count_nothing_twice(data: st.DataObject) -> None:

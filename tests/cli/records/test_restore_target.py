@@ -139,6 +139,7 @@ def test_a_limit_on_timestamps_does_not_reject_restored_records(moldau: Commands
     assert len(records(moldau, "again")) == 16
 
 
+@pytest.mark.slow
 def test_records_without_a_key_from_before_compaction_name_the_cause_and_a_way_out(
     moldau: Commands, restore: Callable[..., str]
 ) -> None:

@@ -177,6 +177,7 @@ def test_a_saved_login_names_every_broker(moldau: Shell, site: Site, monkeypatch
     assert f"bootstrap.servers={site.root.bootstrap},127.0.0.1:{second[1]}\n" in Path("red.properties").read_text()
 
 
+@pytest.mark.slow
 def test_a_rerun_completes_an_interrupted_creation(moldau: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     line = "tenant create red --groups 3 --save red.properties"
     with monkeypatch.context() as patch:
@@ -203,6 +204,7 @@ def test_a_platform_file_declares_tenants_and_takes_a_saved_login(moldau: Shell,
         up('[client]\nconfig = "missing"')
 
 
+@pytest.mark.slow
 def test_delete_lists_asks_and_can_be_rerun(moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     moldau("topic create blue.orders")
     listed = moldau("tenant delete blue", Exit.USAGE)
@@ -254,6 +256,7 @@ def test_a_failure_says_that_the_address_of_a_saved_login_was_overridden(
     assert f"{nobody} comes from MOLDAU_BOOTSTRAP" in moldau("user list --timeout 0.2", Exit.TIMEOUT)
 
 
+@pytest.mark.slow
 def test_prune_moves_the_name_of_a_share_that_apply_has_created(moldau: Shell, site: Site) -> None:
     file = Path("cluster.toml")
     declared = '[topics."red.a"]\n[topics."red.b"]\n[tenants.red]\nshares = [{topic = "a", with = "blue", as = "in"}]'
@@ -376,6 +379,7 @@ def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell,
     assert (left.topics, left.users, left.acls, left.quotas) == (["blue._moldau-applied"], ["blue/admin"], [], [])
 
 
+@pytest.mark.slow
 def test_creating_a_tenant_of_a_deleted_name_warns_until_its_logins_are_allowed(moldau: Shell) -> None:
     assert "warning" not in moldau("tenant create red")
     moldau("tenant delete red --yes")

@@ -103,6 +103,7 @@ def test_create_logs_in_over_tls(tmp_path: Path, capsys: pytest.CaptureFixture[s
         assert said(capsys, 0, "create", "accounts", *options)[1] == "accounts is ready for events\n"
 
 
+@pytest.mark.slow
 def test_project_keeps_a_view_up_to_date_and_reports_deleted_events(
     broker: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -93,6 +93,7 @@ def test_an_unreachable_advertised_address_is_a_lasting_cause(misadvertised: Con
         assert re.search(r"advertises 127.0.0.1:\d+ \(advertised.listeners\): connection refused", str(found))
 
 
+@pytest.mark.slow
 def test_a_certificate_without_the_advertised_address_is_found_as_the_cause(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}

@@ -88,6 +88,7 @@ def test_an_event_store_that_only_reads_or_only_appends(tmp_path: Path) -> None:
             asyncio.run(open_store(team.bob, topic))
 
 
+@pytest.mark.slow
 def test_a_user_who_only_compares_finds_a_set_in_the_shared_topic(tmp_path: Path) -> None:
     with team_in(tmp_path) as team:
         team.allow("describe on topic _moldau-applied")

@@ -65,6 +65,7 @@ def test_a_ca_without_key_usage_is_trusted(monkeypatch: pytest.MonkeyPatch) -> N
     shake_hands(context, issued_by(bare_authority(), "broker", "localhost"), "localhost")
 
 
+@pytest.mark.slow
 def test_certificates_and_host_names_are_verified_unless_turned_off() -> None:
     assert tls_context({}).verify_mode is ssl.CERT_REQUIRED
     assert tls_context({}).check_hostname

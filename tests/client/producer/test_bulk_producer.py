@@ -72,6 +72,7 @@ def test_committed_records_are_stored_once_and_in_order(
     assert read(shared_connection, topic) == expected
 
 
+@pytest.mark.slow
 def test_large_and_many_records_are_cut_into_batches(
     shared_connection: Connection, topic: str, producer: BulkProducer
 ) -> None:

@@ -33,6 +33,7 @@ def test_the_bytes_equal_those_of_the_general_codec(key: bytes, runs: list[list[
     assert pack_batch(written, count=len(records), timestamp=77) == build_batch(records)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 20_000])
 def test_a_batch_with_the_maximum_record_count_reads_back(size: int) -> None:
     values = [bytes([number % 256]) * (size if number % 5000 == 0 else number % 3) for number in range(RECORDS_MAX)]
@@ -47,6 +48,7 @@ def test_each_record_has_the_shared_headers() -> None:
     assert [(each.value, tuple(each.headers)) for each in batch.records()] == [(value, headers) for value in values]
 
 
+@pytest.mark.slow
 def test_values_of_any_length_read_back() -> None:
     values = [b"x" * number for number in range(6000)]
     assert [each[3] for each in read(SameKeyEncoder(b"").write(0, values), len(values))] == values

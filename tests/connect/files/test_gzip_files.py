@@ -24,6 +24,7 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> str:
     return str(path)
 
 
+@pytest.mark.slow
 @given(reads=st.lists(st.tuples(st.integers(0, len(CONTENT) + 9), st.integers(1, 1 << 19)), max_size=5))
 @settings(max_examples=examples(10), deadline=None)
 def test_any_piece_can_be_read(path: str, reads: list[tuple[int, int]]) -> None:

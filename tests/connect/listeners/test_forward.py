@@ -158,6 +158,7 @@ def test_the_rest_of_broken_packed_entries_is_kept_as_text() -> None:
     assert [value["message"][-4:] for value in values] == ["R no", "paid"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_packed", [False, True])
 def test_a_chunk_with_more_values_and_records_than_the_limits_is_stored_in_batches(is_packed: bool) -> None:
     entries = [[TIME, {"log": str(number), "a": 1, "b": 2}] for number in range(3000)]

@@ -124,6 +124,7 @@ def test_errors_are_status_messages() -> None:
     assert listener.values == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("media_type", [PROTOBUF, JSON])
 def test_a_mutated_request_is_read_or_rejected(media_type: str) -> None:
     rng, read = random.Random(4), 0

@@ -54,6 +54,7 @@ def line_of(rng: random.Random, damaged: float) -> str:
     return line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["nginx", "apache", "auto"])
 def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
     for seed in seed_range("access_seeds", test=30, prove=1000):

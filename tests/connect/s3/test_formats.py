@@ -180,6 +180,7 @@ def comparable(value: Any, kind: Any = None) -> Any:
     return ("number", Decimal(str(value))) if type(value) in (int, float, Decimal) else value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(1, 5), *only_in_prove(*range(5, 20))])
 def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     random = Random(seed)
@@ -192,6 +193,7 @@ def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     assert sorted(found, key=lambda row: row["id"]) == list(map(comparable, values))
 
 
+@pytest.mark.slow
 def test_parquet_wraps_plain_values_and_bounds_its_columns() -> None:
     assert rows(written(records_of(["line", {}]), PARQUET)) == [{"value": "line"}, {"value": "{}"}]
     found = written(records_of([{f"{at}-{name}": 1 for name in range(400)} for at in range(4)]), PARQUET)

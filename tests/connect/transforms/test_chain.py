@@ -112,6 +112,7 @@ def test_an_invalid_function_result_rejects_the_record(told: Any, why: str) -> N
     assert why in chain_of((f"{MINE}as_told", {})).apply([Record("t", 1, told)]).rejected[0].why
 
 
+@pytest.mark.slow
 def test_the_shortcut_for_same_keys_equals_record_by_record() -> None:
     steps = [
         ("Cast$Value", {"spec": "a:int8"}),

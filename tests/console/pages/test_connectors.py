@@ -82,6 +82,7 @@ def test_an_empty_password_field_keeps_the_password(full: Full) -> None:
     assert client.connector("broken").config == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("masked", "hidden"), [("orders", True), ("other", False)])
 def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: str, hidden: bool) -> None:
     rules = tmp_path / "mask.toml"

@@ -38,6 +38,7 @@ def add_program(connection: Connection, brokers: BrokerPool) -> None:
     commit(brokers, "sales", {("orders", 0): 0})
 
 
+@pytest.mark.slow
 def test_pages_count_records_and_mark_upper_bounds(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = TransactionalTopic(connection)
     topic.commit(3)

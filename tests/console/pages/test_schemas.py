@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import html
 
+import pytest
+
 from tests.console.pages.conftest import Full
 from tests.support.console.full_stack import LARGER, ORDER
 
@@ -27,6 +29,7 @@ def test_a_schema_is_checked_before_it_is_registered(full: Full) -> None:
     assert "Compatible" in full.web.post("/schemas", {**form, "text": LARGER, "action": "check"}).text
 
 
+@pytest.mark.slow
 def test_a_subject_is_registered_configured_and_deleted(full: Full) -> None:
     done = full.web.post("/schemas", {"subject": "new-value", "kind": "AVRO", "text": ORDER, "references": ""})
     assert "The schema was registered for new-value with id " in done.text

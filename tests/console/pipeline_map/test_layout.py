@@ -30,6 +30,7 @@ def overlap(a: Box, b: Box) -> bool:
     return a.x < b.x + b.width and b.x < a.x + a.width and a.y < b.y + b.height and b.y < a.y + a.height
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cycles", [False, True])
 def test_every_node_and_edge_is_drawn_once_and_nothing_covers_a_node(cycles: bool) -> None:
     for seed in SEEDS:
@@ -68,6 +69,7 @@ def test_a_line_leads_from_the_border_of_its_source_to_that_of_its_target() -> N
                     assert box.y < y < box.y + box.height, seed
 
 
+@pytest.mark.slow
 def test_the_order_of_the_input_does_not_matter() -> None:
     for seed in SEEDS:
         widths, edges = random_graph(seed, cycles=True)

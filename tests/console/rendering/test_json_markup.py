@@ -75,6 +75,7 @@ def random_value(random: Random, depth: int = 0) -> Any:
     return random.choice((text(), text(), None, True, False, -(2**70), 0, -1.5e-9))
 
 
+@pytest.mark.slow
 def test_every_value_is_found_by_its_filter() -> None:
     clicked = 0
     for random in map(Random, range(200)):

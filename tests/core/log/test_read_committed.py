@@ -76,6 +76,7 @@ def assert_right_or_rejected(rig: LogRig, offset: int, max_bytes: int) -> bool:
     return log.damage is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("max_bytes", [ONE_BATCH, WHOLE_SEGMENT])
 def test_intact_indexes_are_accepted_from_any_offset(max_bytes: int) -> None:
     for offset in range(len(STEPS.split())):

@@ -272,6 +272,7 @@ def changes_of_retention() -> int:
     return fuse.count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
 def test_a_crash_at_any_step_of_retention_keeps_the_end_offset(power: bool) -> None:
     assert changes_of_retention() > 15

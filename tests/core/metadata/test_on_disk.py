@@ -73,6 +73,7 @@ def test_snapshots_keep_the_log_short(tmp_path: Path) -> None:
     again.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [None, *seed_range("power_loss_seeds", test=3, prove=100)])
 def test_acknowledged_changes_survive_a_power_loss(seed: int | None) -> None:
     """Unsynced bytes are lost, or torn by the seed; a snapshot may be under way."""

@@ -62,6 +62,7 @@ def sealed(data: bytes, **changed: int) -> bytes:
     return HEADER.pack(*(head | {"crc": checksum(body)}).values())[:CRC_FROM] + body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", NAMES)
 @settings(max_examples=examples(5), deadline=None)
 @given(made=records, base=st.integers(0, 1 << 60))
@@ -196,6 +197,7 @@ def test_a_compressed_batch_is_unpacked_within_a_bound() -> None:
         list(batch.records(max_bytes=50_000))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(150), deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=100))
 def test_mutated_batches_and_noise_read_or_are_corrupt(seed: int, noise: bytes) -> None:

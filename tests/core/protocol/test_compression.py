@@ -56,6 +56,7 @@ def test_the_bound_is_exact(codec: CompressionCodec) -> None:
         decompress(codec.number, packed, len(TEXT) - 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
 def test_a_bomb_costs_no_more_than_its_bound(codec: CompressionCodec) -> None:
     bomb = compress(codec.name, bytes(20 << 20))

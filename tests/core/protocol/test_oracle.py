@@ -27,7 +27,7 @@ from moldau.core.protocol.stored.raft import (
 )
 from tests.support.wire import message_values
 
-pytestmark = pytest.mark.essential
+pytestmark = pytest.mark.slow
 
 SIDES = [
     pytest.param(side, load, id=side.__name__)

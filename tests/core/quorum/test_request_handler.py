@@ -206,6 +206,7 @@ def test_a_follower_names_the_leader_in_its_fetch_response() -> None:
     assert partition.current_leader.leader_id == answer.node_endpoints[0].node_id == leader_of(world).id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("id", "position", "code"),
     [((7, 7), 0, ErrorCode.SNAPSHOT_NOT_FOUND), (None, 1 << 30, ErrorCode.POSITION_OUT_OF_RANGE), (None, 3, 0)],
@@ -290,6 +291,7 @@ def test_a_slow_replica_gets_a_whole_snapshot_and_the_log_behind_it_while_newer_
     assert leader.quorum.snapshots.ids() == [leader.quorum.snapshot]
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_nobody_reads_any_more_goes() -> None:
     world = cluster()
     for _ in range(2):

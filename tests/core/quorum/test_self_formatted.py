@@ -22,6 +22,7 @@ def start_self_formatted(node: Node) -> None:
     node.start()
 
 
+@pytest.mark.slow
 def test_a_majority_waits_for_the_last_voter_and_warns_when_it_goes_on(caplog: pytest.LogCaptureFixture) -> None:
     world = World(1, 3, logged=0, calm=True)
     start_self_formatted(world.nodes[1])

@@ -85,6 +85,7 @@ def test_one_flipped_bit_on_the_preferred_leader_loses_nothing(field: str, batch
     simulation.check()
 
 
+@pytest.mark.slow
 def test_a_leader_is_repaired_if_a_follower_cannot_copy_a_batch_with_a_raised_epoch() -> None:
     simulation = written(60)
     cut_power(simulation, 1, 0, *FIELDS["the leader epoch"])

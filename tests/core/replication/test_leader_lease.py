@@ -141,6 +141,7 @@ def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) ->
         leader.kill()
 
 
+@pytest.mark.slow
 def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches() -> None:
     world = World(2)
     world.network.losses = world.network.doubles = 0.0

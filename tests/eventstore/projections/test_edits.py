@@ -34,6 +34,7 @@ async def reported(view, store, database, **options):
     return " ".join(error.message for error in status.report().errors)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "rows"), [("rebuild", [10, 20]), ("watched", [10, 20]), ("keep_state", [1, 20])])
 @in_loop
 async def test_an_edit_is_reported_until_it_is_rebuilt_or_accepted(database, caplog, option, rows):

@@ -38,6 +38,7 @@ def lose_everything(log: MemoryLog) -> None:
     log.interruptions += 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", [[7], [7, 8], [7, 8, 9]])
 @in_loop
 async def test_lost_events_stop_a_view_until_it_is_rebuilt(database: Engine, later: list[int]) -> None:

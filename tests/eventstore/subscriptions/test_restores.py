@@ -88,6 +88,7 @@ def test_transfers_move_their_money_once(parts: tuple[str, ...]) -> None:
     with_store(case)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 60))])
 def test_processes_equal_a_fold_after_repeated_restores(seed: int) -> None:
     async def case(store: Store) -> None:

@@ -22,6 +22,7 @@ class CountingLog(MemoryLog):
         return pages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_new_reader_gets_the_entries_from_a_bounded_tail(seed: int) -> None:
     async def main() -> None:

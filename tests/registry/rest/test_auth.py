@@ -148,6 +148,7 @@ def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> Non
         registry.close()
 
 
+@pytest.mark.slow
 def test_scram_users_log_in_although_the_registry_uses_plain(guarded: Connection) -> None:
     """The registry logs in as an administrator by PLAIN, and the tenants are SCRAM users of the cluster."""
     set_password(guarded, "carol", "c", [ScramMechanism.SCRAM_SHA_512])
@@ -188,6 +189,7 @@ def test_callers_log_in_on_a_listener_that_also_requires_certificates(tmp_path: 
         authenticate(access, basic("bob", "b")).require(AclOperation.READ, "s-value")
 
 
+@pytest.mark.slow
 def test_only_a_valid_bearer_token_identifies_a_caller(tmp_path: Path) -> None:
     """The registry's own login is one too; a caller's password has nowhere to be checked then."""
     (tmp_path / "keys.json").write_bytes(key_set())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def test_a_line_is_json_and_is_read_as_it_was_sealed() -> None:
     assert not link.holds(chain)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(st.data())
 def test_any_changed_byte_breaks_the_chain(data: st.DataObject) -> None:

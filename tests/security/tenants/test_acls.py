@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 
+import pytest
+
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.tenants.acls import TenantAclFilter, own_resource, stored_filter_name, stored_resource
 from moldau.security.tenants.tenant import Tenant
@@ -33,6 +35,7 @@ def test_every_pattern_reads_back_and_stays_inside_the_tenant() -> None:
         assert stored.resource == AclResourceType.CLUSTER or stored.name.startswith(("red.", "User:red/"))
 
 
+@pytest.mark.slow
 def test_every_filter_selects_the_same_acls_as_without_tenants_and_no_others() -> None:
     own = written_by(RED)
     others = [

@@ -46,6 +46,7 @@ def test_random_avro_schemas_have_an_example_unless_they_are_endless() -> None:
             schema.decode(schema.encode(value))
 
 
+@pytest.mark.slow
 def test_random_protobuf_schemas_have_an_example() -> None:
     for seed in SEEDS:
         assert isinstance(example("PROTOBUF", protobuf_schemas.text(protobuf_schemas.schema(Random(seed)))), dict), seed

@@ -157,6 +157,7 @@ def compare(seed: int) -> None:
             assert repr(found) == repr([getattr(each, name) for each in expected])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_columns_equal_whole_values_also_for_damaged_data(first: int) -> None:
     SEEDS.run(first, compare)

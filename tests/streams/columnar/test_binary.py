@@ -10,6 +10,7 @@ from moldau.streams.columnar import records
 from moldau.streams.columnar.binary import binary, column_of, last_indexes, pack, spans_of, unpack, zipped
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "has_numba"), [(0, True), (9, True), (600, True), (600, False)])
 def test_columns_behave_like_lists(size, has_numba, monkeypatch):
     for user in () if has_numba else (module, records):

@@ -104,6 +104,7 @@ def encoded(batch: ColumnBatch) -> list[bytes]:
     return list(map(ValueSerde(batch.value).encode, batch.selected()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("encoded rows", test=2, prove=200))
 def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
     rng, reader = random.Random(seed), EncodedRows("orders", ORDER)

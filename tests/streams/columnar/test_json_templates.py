@@ -41,6 +41,7 @@ def random_values(random: Random) -> list[str]:
     return [whole, fraction, f"{fraction}e2", "true", "[1]", *(f'"{text}"' for text in texts)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("json_templates", test=1, prove=100))
 def test_the_kernel_converts_values_like_python(seed: int) -> None:
     random = Random(seed)

@@ -284,6 +284,7 @@ class Note(msgspec.Struct):
     a_name_longer_than_a_pattern: str = "none"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> None:
     rng, found, taken = random.Random(seed), projection_of(root_with_sink(Note)), 0

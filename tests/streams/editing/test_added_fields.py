@@ -44,6 +44,7 @@ def stops(old: App, new: App) -> dict:
     return compared(ProgramEditor(new.plan()), ProgramEditor(old.plan()).manifest).at_least(Severity.MEANING)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [None, "debezium"])
 def test_a_table_remembers_the_field_that_its_rows_lack(changes) -> None:
     driver = started(banks(Narrow, changes=changes), partitions=1)
@@ -56,6 +57,7 @@ def test_a_table_remembers_the_field_that_its_rows_lack(changes) -> None:
     assert (written(driver, "cents", "sums"), driver._manifest.lacking) == ([("all", 530)], {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("has_history", "total"), [(True, 530), (False, 0)])
 def test_accepted_defaults_stop_nothing_and_a_rebuild_replaces_them_if_it_can(has_history, total, monkeypatch) -> None:
     def checked(rows):
@@ -73,6 +75,7 @@ def test_accepted_defaults_stop_nothing_and_a_rebuild_replaces_them_if_it_can(ha
     assert written(driver, "cents", "sums") == [("all", total)]
 
 
+@pytest.mark.slow
 def test_a_field_that_comes_with_the_upgrade_is_read_again() -> None:
     driver = started(banks(Narrow), partitions=1)
     driver._manifest = as_released(ProgramEditor(banks(Narrow).plan()).manifest)
@@ -83,6 +86,7 @@ def test_a_field_that_comes_with_the_upgrade_is_read_again() -> None:
     assert written(driver, "cents", "sums") == [("all", 530)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "is_used"),
     [

@@ -158,6 +158,7 @@ def test_the_first_release_has_not_recorded_the_type_of_a_removed_sum() -> None:
     assert sell(driver, 3, "avg") == [2]
 
 
+@pytest.mark.slow
 def test_an_aggregation_of_a_table_may_lose_a_column_but_computes_a_new_one_from_the_rows() -> None:
     driver = started(sales("stored", source=App.table, n=N, low=s.min("cents")))
     sell(driver, 2)
@@ -171,6 +172,7 @@ def test_an_aggregation_of_a_table_may_lose_a_column_but_computes_a_new_one_from
     assert sell(driver, 4, "cents") == [9]
 
 
+@pytest.mark.slow
 def test_a_later_aggregation_continues_or_is_computed_from_the_kept_table() -> None:
     def summed(table):
         return table.group_all().aggregate("all", n=s.sum("n"))
@@ -189,6 +191,7 @@ def test_a_later_aggregation_continues_or_is_computed_from_the_kept_table() -> N
     assert (best["n"], best["cents"]) == (2, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("engine", "columns", "message"),
     [
@@ -239,6 +242,7 @@ def test_the_loss_is_named_and_a_step_that_rejects_its_state_keeps_its_layout() 
     assert editor.compare(storage).accepted().layouts["totals"].cells == ("n", "cents")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["partial", "stored"])
 def test_edited_state_is_rejected_without_its_layout(engine) -> None:
     driver = started(sales(engine, n=N, cents=CENTS))

@@ -109,6 +109,7 @@ def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(monkeypatch, capl
     assert written(driver, "cents") == [("x", 200), ("y", None)]
 
 
+@pytest.mark.slow
 def test_a_table_that_is_removed_and_added_again_gets_its_whole_totals() -> None:
     driver = started(totals())
     for limit, name, expected in (-1, "other", 3), (0, "totals", 4):
@@ -180,6 +181,7 @@ def windows(minutes: int = 1, grace: int = 0, **columns) -> App:
     return app
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_closed_windows_are_not_repeated_and_open_ones_have_all_records(partitions) -> None:
     driver = started(windows(), partitions)

@@ -42,6 +42,7 @@ def counted(driver: TestDriver, *, rebuild: bool = False, **limits: int) -> dict
     return {name: app.view(name).get("x")["n"] for name in limits}
 
 
+@pytest.mark.slow
 def test_a_table_keeps_its_totals_through_renames_and_a_rebuild(caplog) -> None:
     driver = started(totals())
     for name, expected in ("second", 3), ("totals", 4), ("third", 5):

@@ -196,6 +196,7 @@ def test_corrected_window_results_are_joined_and_retracted(table):
     assert {each.key: json.loads(each.value) for each in driver.read("out")} == {b"1": {"cents": 1, "n": 3}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_windowed", [False, True])
 def test_a_record_waits_for_a_computed_table_and_gets_its_row_of_that_time(is_windowed):
     app = App("app")

@@ -107,6 +107,7 @@ def total(driver: TestDriver, name: str = "total") -> tuple[int, int]:
     return next(((row["n"], row["cents"]) for row in rows_of(driver, name)), (0, 0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("seed", seed_range("impure_function_seeds", test=1, prove=40))
 def test_a_total_has_the_latest_results_of_impure_functions(source: str, seed: int) -> None:
@@ -156,6 +157,7 @@ def test_a_total_has_the_latest_results_of_impure_functions(source: str, seed: i
         assert total(driver) == (len(expected), sum(expected)), (names, action)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [*STEPS, "sql"])
 def test_nothing_is_left_of_deleted_rows(step: str) -> None:
     app, dice = App("shop"), Dice(1)

@@ -52,6 +52,7 @@ def exact_mean(rows: list[Row], field: str) -> float | None:
     return float(sum(numbers) / len(numbers)) if numbers else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("change_batches", test=2, prove=30))
 def test_means_of_changing_rows_are_exact_in_batches_of_any_size(seed):
     app, dice, fields = App("app"), Random(seed), ("whole", "real", "money")

@@ -40,6 +40,7 @@ def nested_loops(sides, how, has_condition):
     return results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("changing_join_seeds", test=1, prove=200))
 @pytest.mark.parametrize("has_condition", [False, True])
 @pytest.mark.parametrize("how", OUTER_SIDES)

@@ -194,6 +194,7 @@ def test_a_record_does_not_overtake_the_input_that_ends_a_streams_idleness():
     assert seen(driver, 5, 20) == [None, 5]
 
 
+@pytest.mark.slow
 def test_totals_stay_right_after_their_history_was_pruned():
     driver = TestDriver(program(lambda a, b, s: grouped(a, highest)))
     for day in range(1, 5):
@@ -228,6 +229,7 @@ def test_side_effects_and_dead_letters_are_not_repeated():
     assert (len(peeked), len(driver.read("x")), driver.dropped) == (1, 1, {"broken": 1})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "key", "advice"),
     [

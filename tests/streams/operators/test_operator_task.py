@@ -140,6 +140,7 @@ def test_a_failure_after_an_operator_names_it_and_other_state_is_rejected():
         driver.restart()
 
 
+@pytest.mark.slow
 def test_keys_and_partitions_of_columns_equal_those_of_single_values():
     random_ = random.Random(1)
     columns = {

@@ -158,6 +158,7 @@ def modelled(ordered, ttl=None):
     return [seen for ctx in contexts for seen in ctx.emitted]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_process_sees_events_and_timers_in_timestamp_order(seed):
     app, ttl = App("app"), 4 if seed % 2 else None
@@ -169,6 +170,7 @@ def test_process_sees_events_and_timers_in_timestamp_order(seed):
     assert not [key for task in driver._engine.operators.values() for key, _ in task.store.range(b"")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS[1::2])
 def test_steps_that_interleave_partitions_keep_the_order_and_the_watermark(seed):
     async def same(event: Event) -> Event:

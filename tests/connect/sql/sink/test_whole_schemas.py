@@ -63,6 +63,7 @@ def differences(copy: Copy) -> str:
         return sink.differences()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deletes", ["true", "false"])
 def test_each_copy_whose_source_lost_its_key_is_reported_until_a_snapshot(target: Target, deletes: str) -> None:
     copy = Copy(target, {"moldau.reread.deletes": deletes})
@@ -78,6 +79,7 @@ def test_each_copy_whose_source_lost_its_key_is_reported_until_a_snapshot(target
         assert sink.differences() == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize(("lost_after", "is_wrong"), [(4, False), (5, True)])
 def test_only_a_later_snapshot_repairs_a_copy_whichever_partition_comes_first(sqlite, step, lost_after, is_wrong):
@@ -202,6 +204,7 @@ def test_a_backlog_in_which_a_uuid_replaces_the_key_is_copied(postgresql: Target
     assert copy.rows("id::text, v") == [(uuid, "a")]
 
 
+@pytest.mark.slow
 def test_a_migration_without_effect_is_not_repeated_for_ever(sqlite: Target, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RenamedColumns, "_migrate", lambda *_: None)
     assert "table t still does not fit" in Copy(sqlite).stop_message(change({"id": 1, "b": 1}, ("a", "b")))

@@ -94,6 +94,7 @@ def test_field_transforms_run_in_sources_and_sinks(rig: ConnectRig, monkeypatch:
     assert task.counts["transforms.t.email"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "own"),
     [("ReplaceField$Value", {"exclude": "c", "renames": "a:x,b:d"}), ("MaskField$Value", {"fields": "a"})],

@@ -106,6 +106,7 @@ def test_masked_records_cannot_be_sent_again(masked: Web) -> None:
     assert "Send again" not in masked.get("/topics/filled/record?partition=0&offset=0").text
 
 
+@pytest.mark.slow
 def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "exact", "partitions": "1"})
     connection, text = Connection.build(f"127.0.0.1:{broker.port}", ""), "a\u00a0b\r\nc\u200b"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import html
 
+import pytest
+
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from moldau.core.protocol.partitioner import partition_of
@@ -12,6 +14,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.console.asgi_client import Web
 
 
+@pytest.mark.slow
 def test_a_record_is_written_edited_and_sent_again(web: Web, broker: InProcessBroker) -> None:
     for name in ("written", "copies"):
         web.post("/topics", {"name": name, "partitions": "1", "replicas": ""})
@@ -70,6 +73,7 @@ def test_invalid_values_and_targets_are_rejected(web: Web) -> None:
     assert (nowhere.status, "not-there" in nowhere.text) == (404, True)
 
 
+@pytest.mark.slow
 def test_keys_are_partitioned_as_by_javas_producer(web: Web) -> None:
     web.post("/topics", {"name": "keyed", "partitions": "5"})
     for key in ("a", "bb", "ccc"):

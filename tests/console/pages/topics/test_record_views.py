@@ -36,6 +36,7 @@ def fill(full: Full, topic: str, *records: tuple[bytes | None, bytes | None, Hea
         send(Connection.build(full.around.bootstrap, ""), topic, *record)
 
 
+@pytest.mark.slow
 def test_formats_and_columns_apply_to_lists_filters_exports_and_links(full: Full) -> None:
     fill(full, "packed", (struct.pack(">q", 42), PACKED, []), (b"x", b"\xc1", []))
     view = "key_format=long&value_format=msgpack"

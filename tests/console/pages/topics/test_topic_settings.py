@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.console.asgi_client import Web
 
 
+@pytest.mark.slow
 def test_a_change_shows_its_difference_first(web: Web) -> None:
     web.post("/topics", {"name": "set", "partitions": "1", "replicas": ""})
     fields = {"set.max.message.bytes": "2000", "set.cleanup.policy": ""}

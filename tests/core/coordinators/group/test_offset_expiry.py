@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from moldau.core.coordinators.group.copied_offsets import OUTDATED, SourceOffsets
 from moldau.core.coordinators.group.offset_expiry import STEP_OFFSETS, STEP_PAUSE_MS
 from moldau.core.coordinators.group.records import OffsetAndMetadata, parse_offset
@@ -149,6 +151,7 @@ def test_a_group_that_somebody_is_about_to_join_stays() -> None:
     assert groups.join(member, session=2 * CHECK).join.generation == 1
 
 
+@pytest.mark.slow
 def test_many_offsets_are_looked_at_in_steps() -> None:
     groups = made()
     for number in range(3):

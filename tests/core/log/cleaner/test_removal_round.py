@@ -102,6 +102,7 @@ class EventTopic(Compactor):
             read.release()
 
 
+@pytest.mark.slow
 def test_random_histories_keep_exactly_the_markers_and_the_other_streams(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 10)
     for seed in seed_range("stream_removal_seeds", test=4, prove=300):

@@ -375,6 +375,7 @@ def test_an_impossible_batch_header_raises_corrupt_data(change: tuple[int, int])
         rig.clean()
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(15), deadline=None)
 @given(BATCHES, st.data())
 def test_any_batch_with_a_valid_checksum_is_cleaned_or_rejected(batches: list[Batch], data: st.DataObject) -> None:

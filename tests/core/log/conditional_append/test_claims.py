@@ -89,6 +89,7 @@ def test_a_malformed_expectation_is_rejected(value: bytes | None) -> None:
     assert "moldau.expect must be VERSION:KEY" in (refusal.message or "")
 
 
+@pytest.mark.slow
 def test_the_usual_headers_are_read_like_any_others() -> None:
     def outcome(data: bytes) -> object:
         try:

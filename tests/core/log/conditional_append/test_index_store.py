@@ -88,6 +88,7 @@ def code(outcome: object) -> ErrorCode:
     return outcome.code
 
 
+@pytest.mark.slow
 def test_a_start_replays_only_the_records_after_the_runs() -> None:
     leader = Leader(200)
     assert 1 <= len(leader.runs()) <= 6

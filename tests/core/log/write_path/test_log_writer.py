@@ -70,6 +70,7 @@ def test_records_that_come_at_once_are_written_at_once() -> None:
     assert (log.written_offset, other.written_offset) == (4, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("write_seeds", test=1, prove=300)))
 def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
     dice = random.Random(seed)

@@ -149,6 +149,7 @@ def test_a_file_that_cannot_be_cut_to_its_size_takes_the_directory_offline() -> 
     assert "broken" in rig.directory.problem
 
 
+@pytest.mark.slow
 def test_the_number_of_preallocated_logs_is_bounded() -> None:
     rig = LogRig()
     logs = [rig.log(f"t{number}") for number in range(LOGS_MAX + 2)]

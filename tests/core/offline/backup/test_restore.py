@@ -118,6 +118,7 @@ def test_a_killed_restore_cannot_be_started_from_and_can_be_repeated(
         pass
 
 
+@pytest.mark.slow
 def test_a_failed_restore_leaves_nothing(tmp_path: Path, data: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     archive = io.BytesIO()

@@ -19,6 +19,7 @@ from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, 
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mechanism", list(ScramMechanism))
 def test_a_token_logs_in_as_its_owner_until_it_is_expired(tmp_path: Path, mechanism: ScramMechanism) -> None:
     with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:

@@ -30,6 +30,7 @@ def test_no_login_service_starts_without_settings() -> None:
     assert (one.tokens, one.bearers, threads) == (None, {}, [])
 
 
+@pytest.mark.slow
 def test_only_an_oauthbearer_listener_gets_a_token_validator(tmp_path: Path) -> None:
     (tmp_path / "keys").write_bytes(key_set())
     asked = {

@@ -225,6 +225,7 @@ def test_member_metadata_is_hidden_without_access_to_its_topics(broker: InProces
     assert described(STRANGER) == (b"", b"")
 
 
+@pytest.mark.slow
 def test_metrics_name_what_their_reader_may_see(broker: InProcessBroker) -> None:
     endpoint = broker.broker.listeners.monitoring.endpoint
     assert endpoint is not None

@@ -161,6 +161,7 @@ def test_a_restart_counts_from_zero_but_keeps_offsets(tmp_path: Path) -> None:
     assert page.get("kafka_log_log_logendoffset", topic=topic.name, partition="0") == 1
 
 
+@pytest.mark.slow
 def test_many_partitions_come_in_small_pieces_up_to_the_limit(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, {"moldau.metrics.partitions.max": "250"}) as broker, broker.connect() as wire:
         new_topic(wire, partitions=300)

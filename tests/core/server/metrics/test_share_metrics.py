@@ -33,6 +33,7 @@ def values(queue, *metrics, **labels):
     return [page.get(metric.name, **{name: labels[name] for name in metric.labels}) for metric in metrics]
 
 
+@pytest.mark.slow
 def test_a_working_group_is_counted_and_keeps_its_lag_without_members(queue):
     member = queue.member()
     assert member.fetch() == [(0, 5, 1)]

@@ -142,6 +142,7 @@ def test_the_copy_starts_inside_a_batch_on_all_replicas(pair: Pair, caplog: pyte
     assert not [record.message for record in caplog.records if record.levelno >= logging.WARNING]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "gap"), [(1, 5), (3, 5), (3, 5 << 30)])
 def test_gaps_are_not_damage_after_a_crash(pair: Pair, size: int, gap: int, caplog: pytest.LogCaptureFixture) -> None:
     pair.start(COMPACTED, (1, size))
@@ -194,6 +195,7 @@ def test_missed_records_stop_a_copy_that_has_never_had_a_record(pair: Pair) -> N
     assert "offsets 2 to 3 were deleted" in pair.stop_reason()
 
 
+@pytest.mark.slow
 def test_a_transient_topic_follows_deletions_and_may_miss_records(pair: Pair) -> None:
     pair.start(sizes=(1, 3))
     pair.write(0, 1)
@@ -291,6 +293,7 @@ def test_compacting_the_last_copied_batch_is_no_divergence(pair: Pair, kept: int
     pair.catch_up()
 
 
+@pytest.mark.slow
 def test_a_broker_that_misses_a_repair_keeps_no_old_records(pair: Pair) -> None:
     pair.start(sizes=(1, 3))
     diverge_within_one_epoch(pair)
@@ -333,6 +336,7 @@ def test_an_old_message_format_is_named_in_the_status(pair: Pair) -> None:
 # -- the source's brokers
 
 
+@pytest.mark.slow
 def test_a_topic_is_orphaned_only_if_no_broker_of_the_source_has_it(pair: Pair) -> None:
     def forget(response: MetadataResponse) -> None:
         for topic in response.topics:
@@ -351,6 +355,7 @@ def test_a_topic_is_orphaned_only_if_no_broker_of_the_source_has_it(pair: Pair) 
     assert pair.report().copied_offset == 1
 
 
+@pytest.mark.slow
 def test_an_unreachable_source_broker_does_not_delay_other_partitions(pair: Pair) -> None:
     pair.start(sizes=(3, 1), settings={"replica.socket.timeout.ms": "3000"})
     pair.mirror()
@@ -417,6 +422,7 @@ def test_a_lower_high_watermark_in_a_fetch_does_not_hide_the_lag(pair: Pair) -> 
 # -- writes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("configs", [{}, COMPACTED, {"compression.type": "gzip"}])
 def test_a_copy_is_read_only_until_its_promotion(pair: Pair, configs: dict[str, str]) -> None:
     def produce() -> Any:
@@ -454,6 +460,7 @@ def test_only_a_promotion_aborts_a_copied_transaction(pair: Pair) -> None:
     assert pair.copy.leader(TOPIC).last_stable_offset == 2
 
 
+@pytest.mark.slow
 def test_a_partition_is_not_sealed_while_too_few_replicas_are_in_sync(pair: Pair) -> None:
     pair.start(sizes=(1, 3), settings={"min.insync.replicas": "3"})
     pair.mirror()

@@ -58,6 +58,7 @@ def problems(target):
         return " ".join(problem.text for problem in control.status().problems)
 
 
+@pytest.mark.slow
 def test_resets_and_deletions_are_followed_but_a_moved_group_is_not_rewound(sites):
     for group in ("reset", "deleted", "moved"):
         commit(sites.there, group, sites.topic, 5, 0, "note")
@@ -79,6 +80,7 @@ def test_resets_and_deletions_are_followed_but_a_moved_group_is_not_rewound(site
     assert committed(sites.there, "moved") == [(1, -1, "")]
 
 
+@pytest.mark.slow
 def test_share_groups_follow_until_they_have_consumed_here(sites):
     for start in (6, 4):
         assert reset_offset(sites.there, "jobs", sites.topic, start) == 0
@@ -94,6 +96,7 @@ def test_share_groups_follow_until_they_have_consumed_here(sites):
     assert progress(sites.here, "jobs")["orders", 0][0] == 10
 
 
+@pytest.mark.slow
 def test_a_promotion_waits_for_a_group_whose_members_keep_it_behind(sites):
     assert reset_offset(sites.there, "jobs", sites.topic, 2) == 0
     wait_until_caught_up(sites.new)
@@ -132,6 +135,7 @@ def test_a_drained_share_group_of_apache_kafka_continues_at_the_end(tmp_path):
         assert progress(here, "jobs")["orders", 0] == (0, 11)
 
 
+@pytest.mark.slow
 def test_offsets_above_the_end_are_capped_only_by_the_promotion(sites):
     commit(sites.there, "ahead", sites.topic, 15, 0, "note")
     assert reset_offset(sites.there, "jobs", sites.topic, 12) == 0
@@ -154,6 +158,7 @@ def test_an_offset_with_a_future_epoch_waits(sites):
     assert committed(sites.here, "early") == []
 
 
+@pytest.mark.slow
 def test_offsets_in_an_open_transaction_block_a_promotion_until_it_ends(sites):
     commit(sites.there, "program", sites.topic, 3)
     producer = Producer(sites.there.call, "program")

@@ -131,6 +131,7 @@ def test_responses_and_logs_equal_those_of_the_general_path(
     assert fast == responses_and_logs(tmp_path / "general", seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", range(3, 14))
 def test_every_version_has_a_template_and_keeps_its_errors(
     server: SessionServer, wire: Wire, topic: Topic, taken: list[bool], version: int

@@ -176,6 +176,7 @@ def test_a_directory_that_is_lost_at_the_start_affects_only_its_partitions(tmp_p
             assert produce(wire, Place(topic, index), BATCH).base_offset == (1 if index in lost else 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", ["a start", "work"])
 def test_partitions_of_a_lost_directory_can_be_restarted_empty_by_an_operator(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, at: str

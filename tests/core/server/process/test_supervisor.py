@@ -112,6 +112,7 @@ def test_a_terminal_that_closes_ends_all(tmp_path: Path, started: list[Supervise
     assert supervised.end() == 0
 
 
+@pytest.mark.slow
 def test_a_broker_that_cannot_start_stops_the_others(tmp_path: Path, started: list[Supervised]) -> None:
     first, second = tmp_path / "a", tmp_path / "b"
     supervised = Supervised(**{str(first): 0, str(second): 3})

@@ -72,6 +72,7 @@ def test_a_new_prefix_is_empty(store):
     assert (store.get(KEY), store.folders("topics")) == (None, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 6 * 2**20])
 def test_an_object_is_read_as_it_was_written_last(store, size):
     content = (bytes(range(256)) * (size // 256 + 1))[:size]
@@ -118,6 +119,7 @@ def test_a_deletion_spares_names_that_begin_alike(open_store):
     assert neighbour.get("p/1/0.log") is not None
 
 
+@pytest.mark.slow
 def test_listing_and_deletion_continue_after_the_first_page(store, unlists_folders, request, monkeypatch):
     count = MORE_THAN_A_PAGE
     if request.node.callspec.params["open_store"] in ("folder", "fake-s3"):  # only a real server has pages of its own

@@ -321,6 +321,7 @@ def test_no_acknowledgement_is_confirmed_before_it_is_synced(tmp_path):
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durability", ["synced", "page-cache"])
 def test_state_survives_pruning_and_a_restart(tmp_path, durability):
     settings = {

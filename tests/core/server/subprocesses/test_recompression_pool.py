@@ -54,6 +54,7 @@ def made(processes_max: int = 2, command: tuple[str, ...] = COMMAND) -> Recompre
     return RecompressionPool(asyncio.get_running_loop(), processes_max, command)
 
 
+@pytest.mark.slow
 def test_processes_start_on_the_first_job_and_run_the_jobs() -> None:
     async def test() -> None:
         pool = made()
@@ -69,6 +70,7 @@ def test_processes_start_on_the_first_job_and_run_the_jobs() -> None:
     on_loop(test)
 
 
+@pytest.mark.slow
 def test_the_jobs_of_a_dead_process_are_done_by_another() -> None:
     async def test() -> None:
         pool = made(1)
@@ -140,6 +142,7 @@ def test_a_process_that_exits_during_its_start_fails_the_job() -> None:
     on_loop(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begun", [True, False], ids=["at work", "being started"])
 def test_a_loop_that_is_closed_afterwards_has_no_process_left(begun: bool) -> None:
     async def test() -> None:

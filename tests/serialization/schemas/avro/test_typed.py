@@ -153,6 +153,7 @@ def test_damaged_data_raises_a_schema_error(schema: Any, data: bytes, problem: s
         read(schema, data)
 
 
+@pytest.mark.slow
 def test_random_schemas_agree_with_fastavro_and_with_the_compatibility_check() -> None:
     compared = resolved = 0
     for seed in range(200):

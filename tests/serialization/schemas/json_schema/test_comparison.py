@@ -119,6 +119,7 @@ def test_the_rule_that_surprises_is_explained() -> None:
     assert '"additionalProperties": false (the default is true)' in reason
 
 
+@pytest.mark.slow
 def test_an_accepted_schema_validates_every_old_value() -> None:
     random = Random(7)
     accepted = tried = 0

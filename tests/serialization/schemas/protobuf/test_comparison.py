@@ -83,6 +83,7 @@ def test_a_package_change_is_incompatible_and_imported_messages_count() -> None:
     assert "at #/Line/1" in reason
 
 
+@pytest.mark.slow
 def test_an_accepted_schema_reads_every_old_value() -> None:
     random = Random(5)
     accepted = 0

@@ -43,6 +43,7 @@ def result(found: Aggregator, cuts: list[list[Row]]) -> list[tuple[Any, ...]]:
     return found.finish(found.merge([found.partial(batch(rows)).frame.select(found.columns) for rows in cuts])).rows()
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(10), deadline=None)
 @given(ROWS, st.integers(1, 12))
 def test_the_result_is_the_same_for_any_split_into_parts(rows: list[Row], cut: int) -> None:

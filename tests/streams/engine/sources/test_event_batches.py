@@ -213,6 +213,7 @@ def avro_record(name: str, fields: dict[str, Any]) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 @pytest.mark.parametrize("language", ["sql", "class", "dict"])
 @pytest.mark.parametrize("form", ["headers", "schemas", "avro", "flattened"])
@@ -270,6 +271,7 @@ def test_a_batch_is_decoded_like_single_events(
         assert parsed.call_count <= 15 + EVENTS * bool({"name", "day"} & {*producer.key})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 @pytest.mark.parametrize("key_form", ["internal", "object", "json", "avro"])
 def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed: int) -> None:
@@ -310,6 +312,7 @@ def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed
     assert producer.odds or "day" in key or (single.call_count, singly[0]) == (0, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
     def run() -> tuple[Any, ...]:

@@ -56,6 +56,7 @@ def keys(rows: list[dict[str, Any]]) -> list[Any]:
     return list(dict.fromkeys(next(iter(row.values())) for row in rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["partial", "stored", "state", "sessions"])
 def test_a_range_is_in_the_order_of_the_keys(program: tuple[App, TestDriver], kind: str) -> None:
     names, items = (program[0].view(f"{kind}-{by}", whole=True) for by in ("name", "item"))

@@ -160,6 +160,7 @@ async def fetched(n: int) -> int:
     return n
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "function", "reason"),
     [

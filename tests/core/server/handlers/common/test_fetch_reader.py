@@ -164,6 +164,7 @@ def test_a_broker_without_the_partition_is_no_follower_of_it() -> None:
     assert racks.fetch(1, replica_id=9, version=14).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
+@pytest.mark.slow
 def test_a_follower_that_is_throttled_gets_nothing_for_a_while_unless_it_is_in_sync() -> None:
     simulation = Simulation(1, min_isr=1, throttled=("0:1",))
     simulation.heal()
