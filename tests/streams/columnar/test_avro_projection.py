@@ -163,6 +163,7 @@ def test_columns_equal_whole_values_also_for_damaged_data(first: int) -> None:
     SEEDS.run(first, compare)
 
 
+@pytest.mark.slow  # it compiles kernels
 @pytest.mark.parametrize(
     ("kind", "payload", "accepted"),
     [
