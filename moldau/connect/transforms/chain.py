@@ -232,6 +232,8 @@ class Chain:
             apply: Apply = step.transform.apply
             if self.call_user_code is not None and step.is_user_code:
                 apply = partial(self.call_user_code, apply)
+            if step.is_user_code:
+                apply = self._excerpts.guarded(step, apply)
             apply = step.with_predicate(apply) if long_line is None else self._for_piece(step, apply, long_line)
             result = _run(step, partial(self._marked[step.name].apply, apply) if is_marked else apply, result)
             self._excerpts.after_step(step, result.records, [0] * len(result.records) if is_preview else result.origins)

@@ -17,6 +17,7 @@ import re
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -24,9 +25,10 @@ import msgspec
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.parsing.excerpts import JSON_HINTS, excerpts_of
 from moldau.connect.records import Texts
-from moldau.connect.transforms.base import Record
+from moldau.connect.transforms.base import Outcome, Record
 from moldau.connect.transforms.data import parsed
-from moldau.connect.transforms.removal.copies import MASK
+from moldau.connect.transforms.line_decisions import Apply
+from moldau.connect.transforms.removal.copies import MASK, scalars
 from moldau.connect.transforms.removal.fields import MasksCopies
 from moldau.connect.transforms.schemas import SchemaFitter
 from moldau.connect.transforms.step import Step
@@ -86,11 +88,15 @@ class ExcerptRemoval:
         self._parser = None if all(map(_keeps_message, steps)) else parser
         self._kept = {name for step in steps for name in _kept_names(step)}
         self._names = {step.name: _names_in(step) for step in steps}
+        # A job that names PostgreSQL's fields was written for them, and a duration has no private text.
+        if any(names & {"statement", "duration_ms"} for names in self._names.values()):
+            self._kept.add("duration_ms")
         self._later_names = {
             step.name: {name for later in steps[index + 1 :] for name in self._names[later.name]}
             for index, step in enumerate(steps)
         }
         self._by_origin: dict[int, _Tracked] = {}
+        self._by_record: dict[int, _Tracked] = {}  # by the id() of the current step's inputs
         self._fitter = SchemaFitter()
         self._warnings = LogLimiter(logger)
 
@@ -120,11 +126,46 @@ class ExcerptRemoval:
         if not self._by_origin:
             return
         step.transform.masked_messages = {}
-        step.transform.excerpt_fields = {
-            id(record): list(map(_dotted, tracked.by_path))
+        self._by_record = {
+            id(record): tracked
             for record, origin in zip(records, origins, strict=True)
             if (tracked := self._by_origin.get(origin))
         }
+        step.transform.excerpt_fields = {
+            record_id: list(map(_dotted, tracked.by_path)) for record_id, tracked in self._by_record.items()
+        }
+
+    def guarded(self, step: Step, apply: Apply) -> Apply:
+        """Wrap user code, so that it cannot encode the excerpts of a message that it leaves out.
+
+        An encoded excerpt cannot be removed afterwards. The code is therefore called again without those excerpts.
+        """
+        if not self._by_origin or step.keeps_excerpts:
+            return apply
+        return partial(self._apply_guarded, step, apply)
+
+    def _apply_guarded(self, step: Step, apply: Apply, record: Record) -> Outcome:
+        tracked = self._by_record.get(id(record))
+        if tracked is None:
+            return apply(record)
+        named = self._names[step.name]
+        unasked = {path: item for path, item in tracked.by_path.items() if not item.is_kept and path[-1] not in named}
+        plain = record.replace(value=_without(record.value, unasked, ()))
+        given_texts = _texts_in(record.value)
+        outcome = apply(record)
+        if outcome is None:
+            return None
+        results = [outcome] if isinstance(outcome, Record) else list(outcome)
+        values = [result.value for result in results]
+        fields = {path[-1] for path, _ in _leaves(values, ())}
+        texts = _texts_in(values)
+        for path, excerpt in unasked.items():
+            is_encoded = path[-1] not in fields and _is_encoded_in(str(excerpt.value), texts - given_texts)
+            if is_encoded and not _is_encoded_in(excerpt.message, texts):
+                step.transform.counts["excerpts_removed"] += len(unasked)
+                self._warn(step)
+                return apply(plain)
+        return outcome if isinstance(outcome, Record) else results
 
     def after_step(self, step: Step, records: Sequence[Record], origins: Sequence[int]) -> None:
         """Remove the excerpts whose text a step has hidden. `origins` has the index of each record's input."""
@@ -233,6 +274,18 @@ def _names_in(step: Step) -> set[str]:
         with suppress(KeyError, OSError, TypeError):  # Code without a source file names nothing.
             names.update(_QUOTED_NAME.findall(inspect.getsource(sys.modules[step.type.split(":")[1]])))
     return names
+
+
+def _texts_in(value: Any) -> set[str]:
+    items = (item.decode(errors="replace") if type(item) is bytes else item for item in scalars(value))
+    return {item for item in items if type(item) is str}
+
+
+def _is_encoded_in(part: str, texts: Collection[str]) -> bool:
+    """Return whether any text contains `part`, unchanged or escaped as in JSON, CSV or Python."""
+    quoted = (json.dumps(part), json.dumps(part, ensure_ascii=False), repr(part))
+    spellings = {part, part.replace('"', '""'), *(literal[1:-1] for literal in quoted)}
+    return bool(part) and any(spelling in text for text in texts for spelling in spellings)
 
 
 def _dotted(path: Path) -> str:

@@ -109,6 +109,8 @@ def test_excerpts_stay_with_their_text() -> None:
     [
         [("DropFields", {"fields": "message", "except": "duration_ms"})],
         [("ReplaceField$Value", {"include": "duration_ms"})],
+        [("DropFields", {"fields": "message,statement"})],
+        [DROP, ("Keep", {"condition": "duration_ms > 1"})],
     ],
 )
 def test_a_named_excerpt_stays(steps: list[tuple[str, dict[str, str]]]) -> None:
@@ -116,23 +118,30 @@ def test_a_named_excerpt_stays(steps: list[tuple[str, dict[str, str]]]) -> None:
 
 
 def test_a_condition_can_read_an_excerpt_but_does_not_publish_it() -> None:
-    slow = ("Keep", {"condition": "duration_ms > 1"})
-    assert published(POSTGRESQL, slow, DROP) == published(POSTGRESQL, DROP, slow) == published(POSTGRESQL, DROP)
+    keep = ("Keep", {"condition": "note == 'a secret'"})
+    assert published(STRUCTLOG, keep, DROP) == published(STRUCTLOG, DROP, keep) == published(STRUCTLOG, DROP)
 
 
-def test_functions_that_read_or_clean_excerpts_do_not_publish_them(tmp_path, monkeypatch) -> None:
+def test_functions_that_read_clean_or_encode_excerpts_do_not_publish_them(tmp_path, monkeypatch) -> None:
     (tmp_path / "cleaning_steps.py").write_text("""
 def lower(record):
     return record.replace(value={name: str(value).lower() for name, value in record.value.items()})
 def flag(record):
-    return record.replace(value=record.value | {"slow": record.value["duration_ms"] > 1})
+    return record.replace(value=record.value | {"length": len(record.value["note"])})
+def encode(record):
+    return record.replace(value=repr(record.value))
+def encode_rest(record):
+    del record.value["message"]
+    return encode(record)
 """)
     monkeypatch.syspath_prepend(tmp_path)
     lower = ("python:cleaning_steps:lower", {})
     assert "secret" in published(POSTGRESQL, lower)["statement"]
     assert "secret" not in str(published(POSTGRESQL, lower, DROP))
-    flagged = published(POSTGRESQL, DROP, ("python:cleaning_steps:flag", {}))
-    assert flagged == published(POSTGRESQL, DROP) | {"slow": True}
+    flagged = published(STRUCTLOG, DROP, ("python:cleaning_steps:flag", {}))
+    assert flagged == published(STRUCTLOG, DROP) | {"length": 8}
+    assert published(POSTGRESQL, ("python:cleaning_steps:encode", {})).count("secret") == 2
+    assert published(POSTGRESQL, ("python:cleaning_steps:encode_rest", {})) == repr(published(POSTGRESQL, DROP))
 
 
 def test_a_message_with_a_masked_copy_of_another_field_counts_as_kept() -> None:
