@@ -28,6 +28,8 @@ from moldau.streams.engine.error_handling import DroppedRecords
 from moldau.streams.engine.transforms import Evaluator
 from tests.support.scale import seed_range
 
+pytestmark = pytest.mark.slow  # it compiles kernels
+
 
 class Status(Enum):
     NEW = "new"
@@ -104,7 +106,6 @@ def encoded(batch: ColumnBatch) -> list[bytes]:
     return list(map(ValueSerde(batch.value).encode, batch.selected()))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("encoded rows", test=2, prove=200))
 def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
     rng, reader = random.Random(seed), EncodedRows("orders", ORDER)
