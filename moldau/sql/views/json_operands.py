@@ -108,7 +108,7 @@ class JsonOperands:
     def _compares_text_with_times(self, operands: list[Node]) -> bool:
         column, *others = operands
         are_times = all(TIME_TEXT.fullmatch(self._constant_text(other) or "") for other in others)
-        return are_times and column["class"] == "COLUMN_REF" and self._type_of(column) == "VARCHAR"
+        return are_times and self._constant_text(column) is None and self._type_of(column) == "VARCHAR"
 
     def _compare(self, operands: list[Node], models: list[Node], *, is_range: bool) -> None:
         """Convert compared JSON values to the type of the other operands. `models` give the operands' types."""

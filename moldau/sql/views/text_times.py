@@ -14,7 +14,10 @@ from moldau.sql.syntax import Node, call, replace
 
 TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d[T ]\d[\d:.+Z-]+")
 # Matches the lower-case SQL after a column that may be compared with a time, as a literal or as a range's parameter.
-TIME_COMPARISON = r"(not\s+)?(([<>=!]+|between|in\s*\()\s*'\d{4}-\d\d-\d\d[t ]|([<>]=?|between)\s*[?$])"
+TIME_COMPARISON = (
+    r"(,[^()]*\))?[)\s]*"  # the end of a call, such as max(sent)
+    r"(not\s+)?(([<>=!]+|between|in\s*\()\s*'\d{4}-\d\d-\d\d[t ]|([<>]=?|between)\s*[?$])"
+)
 # The eleventh character separates the date from the time of day.
 TIME_MACROS = """
 CREATE TEMP MACRO IF NOT EXISTS moldau_as_time(item) AS TRY_CAST(item::VARCHAR AS TIMESTAMPTZ);

@@ -313,6 +313,8 @@ def test_the_postgres_port_returns_the_types_that_it_has_described(database, par
     [
         ("sent BETWEEN '2026-03-02 00:00:00' AND '2026-03-02 23:59:59'", None, [0, 1, 2]),
         ("sent >= '2026-03-02 12:00'", None, [1, 3]),
+        ("coalesce(sent, '') >= '2026-03-02 12:00'", None, [1, 3]),
+        ("true GROUP BY n, sent HAVING max(sent) >= '2026-03-02 12:00'", None, [1, 3]),
         ("sent >= ? AND n < ?", ["2026-03-02 12:00", 3], [1]),
         ("sent = '2026-03-02 09:00'", None, [0]),
         ("sent >= '2026-03-02T14:30'", None, [1, 3]),  # times in the same form are compared as text
