@@ -1,8 +1,8 @@
 """Bulk reading: fetches whole record batches of many partitions with our own codec.
 
 It is meant for readers that process millions of records, or that convert them to columns. It does not join groups or
-commit offsets; confluent-kafka does that. While the caller processes a response, the next request to each leader is
-already in flight.
+commit offsets; confluent-kafka does that. With `read`, the next request to each leader is in flight while the caller
+processes a response. `read_current` is for callers that read at intervals, to whom a prefetched response would be old.
 """
 
 from __future__ import annotations
@@ -12,10 +12,14 @@ import math
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import repeat
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
 from moldau.client.config import Connection
+from moldau.client.consumer.fetch_session import SESSION_LOST, ConsumerFetchSession
+from moldau.client.consumer.offset_requests import REMOTE_HINT, epoch_end, list_offsets
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import (
     DAMAGED_RECORDS,
@@ -23,43 +27,20 @@ from moldau.client.errors import (
     ReadStalled,
     Unreachable,
     raise_for_error,
-    read_failure,
 )
 from moldau.client.model import EARLIEST, LATEST, Address, PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
-from moldau.client.net.leader_cache import LeaderCache, PartitionLeader
+from moldau.client.net.leader_cache import LeaderCache
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
-from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.batch import Record, RecordBatch, read_batches
-from moldau.core.protocol.messages.fetch import (
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    PartitionData,
-)
-from moldau.core.protocol.messages.list_offsets import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
-from moldau.core.protocol.messages.offset_for_leader_epoch import (
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
+from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
 from moldau.core.protocol.mirrors import HISTORY_GAP
 
 logger = logging.getLogger("moldau.client")
 
 _RETRY_S = 0.1
-# A broker may wait for remote storage for this fraction of the client's timeout. Its error response then arrives before
-# the client gives up.
-_SEARCH_SHARE = 0.9
-_REMOTE_HINT = "remote storage may be slow or unavailable"
+_GRACE_S = 0.005  # how long `read_current` waits for responses that should be about to arrive
 _TRANSACTION_OPEN = "a transaction is open; if it stays open, see `moldau txn list --hanging`"
 
 # These errors mean that the leader has changed or is not ready. The reader refreshes its metadata and retries.
@@ -77,7 +58,6 @@ LEADER_CHANGED = frozenset(
         ErrorCode.INCONSISTENT_TOPIC_ID,
     }
 )
-_SEARCH_FAILED = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 class OffsetOutOfRange(KafkaError):
@@ -90,7 +70,7 @@ class OffsetOutOfRange(KafkaError):
 
 
 class FetchedPartition(NamedTuple):
-    """One partition's data from one Fetch response."""
+    """One partition's data from one read."""
 
     topic: str
     partition: int
@@ -114,7 +94,6 @@ class _InFlightFetch(NamedTuple):
     link: BrokerConnection
     awaited: PendingResponse
     positions: dict[PartitionKey, int]
-    names: dict[bytes, str]
     sent_ms: int
 
 
@@ -145,6 +124,12 @@ class BulkReader:
         self._max_wait_ms = max_wait_ms
         self._positions: dict[PartitionKey, int] = {}
         self._ends: dict[PartitionKey, int] = {}  # the end offsets in the latest responses
+        self._drained: set[PartitionKey] = set()  # the partitions whose positions have reached `_ends`
+        # A copy of `_positions`, grouped by leader. It is None when it must be rebuilt.
+        self._by_leader: dict[Address, dict[PartitionKey, int]] | None = None
+        self._sessions: dict[Address, ConsumerFetchSession] = {}
+        # A broker has room for few fetch sessions, so only callers of `read_current` open them.
+        self._incremental = False
         # Tracks the partitions that make no progress. Each entry has the offset at which reading is stuck, and the time
         # at which to warn.
         self._stalls: dict[PartitionKey, tuple[int, float]] = {}
@@ -179,6 +164,13 @@ class BulkReader:
         self.close()
 
     def close(self) -> None:
+        """Close the fetch sessions and the connections, without waiting for the brokers."""
+        for address, session in self._sessions.items():
+            request = session.closing_request()
+            if request is not None and self._leaders.is_connected(address):
+                with suppress(Unreachable):
+                    self._leaders.link(address).send(request)
+        self._sessions.clear()
         self._in_flight.clear()
         self._leaders.close()
 
@@ -195,7 +187,7 @@ class BulkReader:
             for key, (at, due_s) in list(self._stalls.items())
             if due_s == math.inf and self._positions.get(key) == at
         ]
-        return f"{late[0][0]}-{late[0][1]}: its leader has not sent the next record; {_REMOTE_HINT}" if late else ""
+        return f"{late[0][0]}-{late[0][1]}: its leader has not sent the next record; {REMOTE_HINT}" if late else ""
 
     def seek(self, positions: Mapping[PartitionKey, int]) -> None:
         """Add partitions, or move to other offsets."""
@@ -203,16 +195,23 @@ class BulkReader:
         self._positions.update(positions)
         self.prefetch_ends = {}
         for key in positions:
-            self._ends.pop(key, None)
-            self.empty_at_ms.pop(key, None)
+            self._invalidate(key)
 
     def forget(self, keys: Iterable[PartitionKey]) -> None:
         """Stop reading these partitions."""
         for key in list(keys):
             self._positions.pop(key, None)
             self._stalls.pop(key, None)
-            self._ends.pop(key, None)
-            self.empty_at_ms.pop(key, None)
+            self._invalidate(key)
+
+    def _invalidate(self, key: PartitionKey) -> None:
+        """Discard what was derived from a partition's earlier position."""
+        self._by_leader = None
+        self._ends.pop(key, None)
+        self._drained.discard(key)
+        self.empty_at_ms.pop(key, None)
+        for session in self._sessions.values():
+            session.idle.pop(key, None)
 
     def forget_finished(self, ends: Mapping[PartitionKey, int]) -> bool:
         """Stop reading the partitions that have reached `ends`, and return whether any partitions are left."""
@@ -222,7 +221,7 @@ class BulkReader:
 
     def drained(self) -> set[PartitionKey]:
         """Return the partitions that were read to the end, according to their last responses."""
-        return {key for key, end in self._ends.items() if self._positions[key] >= end} | self.at_limit()
+        return self._drained | self.at_limit()
 
     def has_caught_up(self, key: PartitionKey, since_ms: int) -> bool:
         """Return whether a partition was read up to a high watermark that was requested at or after `since_ms`."""
@@ -238,12 +237,12 @@ class BulkReader:
 
         Raise Unreachable, LoginFailed or KafkaError on failure.
         """
-        self._leaders.refresh({topic, *(name for name, _ in self._positions)})
+        self._refresh_metadata({topic, *(name for name, _ in self._positions)})
         return self._leaders.partitions[topic]
 
     def existing(self, keys: Collection[PartitionKey]) -> list[PartitionKey]:
         """Refresh the metadata and return the partitions that exist. Raise KafkaError if a whole topic is missing."""
-        self._leaders.refresh({topic for topic, _ in [*keys, *self._positions]})
+        self._refresh_metadata({topic for topic, _ in [*keys, *self._positions]})
         return [key for key in keys if key[1] < self._leaders.partitions[key[0]]]
 
     def leader_epochs(self, topic: str) -> set[int]:
@@ -266,32 +265,19 @@ class BulkReader:
         """
         wanted = dict.fromkeys(keys)
         if refresh or any(self._leaders.of(key) is None for key in wanted):
-            self._leaders.refresh({topic for topic, _ in [*wanted, *self._positions]})
-        asked: dict[Address, dict[str, list[ListOffsetsPartition]]] = {}
-        for topic, partition in wanted:
-            leader = self._leaders.of((topic, partition))
+            self._refresh_metadata({topic for topic, _ in [*wanted, *self._positions]})
+        asked: dict[Address, dict[PartitionKey, int]] = {}
+        for key in wanted:
+            leader = self._leaders.of(key)
             if leader is None:
-                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
-            part = ListOffsetsPartition(partition, leader.epoch, timestamp)
-            asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{key[0]}-{key[1]} has no leader")
+            asked.setdefault(leader.address, {})[key] = leader.epoch
+        isolation = 0 if with_open else self._isolation
         offsets: dict[PartitionKey, int] = {}
-        for address, topics in asked.items():
+        for address, epochs in asked.items():
             if self._in_flight.pop(address, None) or refresh:
                 self._leaders.drop(address)  # reconnect, because a fetch may be pending on this connection
-            isolation = 0 if with_open else self._isolation
-            request = ListOffsetsRequest(
-                -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]
-            )
-            if timestamp >= 0:
-                request.timeout_ms = int(min(_SEARCH_SHARE * self._timeout_s * 1000, INT_MAX))
-            for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
-                for result in response.partitions:
-                    name = f"{response.name}-{result.partition_index}"
-                    if timestamp >= 0 and result.error_code in _SEARCH_FAILED:
-                        code = ErrorCode(result.error_code)
-                        raise KafkaError(code, f"{name} cannot be searched by time ({code.name}): {_REMOTE_HINT}")
-                    raise_for_error(result.error_code, read_failure(result.error_code), resource=name)
-                    offsets[response.name, result.partition_index] = result.offset
+            offsets |= list_offsets(self._leaders.link(address), epochs, timestamp, isolation, self._timeout_s)
         return offsets
 
     def epoch_ends(self, epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, tuple[int, int]]:
@@ -303,15 +289,10 @@ class BulkReader:
         for an epoch that is newer than the leader's. Raise Unreachable or KafkaError if a lookup fails.
         """
         ends = {}
-        for (topic, partition), epoch in epochs.items():
-            leader = self._leaders.of((topic, partition))
+        for key, epoch in epochs.items():
+            leader = self._leaders.of(key)
             assert leader is not None
-            asked = OffsetForLeaderTopic(topic, [OffsetForLeaderPartition(partition, leader.epoch, epoch)])
-            request = OffsetForLeaderEpochRequest(replica_id=-1, topics=[asked])
-            response = self._leaders.link(leader.address).ask(request, OffsetForLeaderEpochResponse)
-            (result,) = response.topics[0].partitions
-            raise_for_error(result.error_code, resource=f"{topic}-{partition}")
-            ends[topic, partition] = result.leader_epoch, result.end_offset
+            ends[key] = epoch_end(self._leaders.link(leader.address), key, leader.epoch, epoch)
         return ends
 
     def read(self, timeout_s: float) -> list[FetchedPartition]:
@@ -322,21 +303,72 @@ class BulkReader:
         """
         deadline = time.monotonic() + timeout_s
         while True:
-            if self._failure is not None:
-                failure, self._failure = self._failure, None
-                raise failure
+            self._raise_failure()
             parts = []
             try:
-                self._send({})
+                self._send({}, self._max_wait_ms)
                 parts = self._receive(max(0.0, deadline - time.monotonic()))
                 if parts:
                     self.problem = ""
-                    self._send(self.prefetch_ends)  # the next responses arrive while the caller works
+                    self._send(
+                        self.prefetch_ends, self._max_wait_ms
+                    )  # the next responses arrive while the caller works
             except Unreachable as error:
                 self.problem = str(error)
                 self._retry_later()
             if parts or time.monotonic() >= deadline:
                 return parts  # Return the data even if the send failed, because the positions are already past it.
+
+    def read_current(self, timeout_s: float) -> list[FetchedPartition]:
+        """Return what the leaders have now, with one entry per partition. Wait up to `timeout_s` if they have nothing.
+
+        After the first data, the other leaders get a few milliseconds to respond. No fetch waits in a broker beyond
+        `timeout_s`, so a later `seek` takes effect soon. The next responses are prefetched only while more records
+        wait. Errors are raised as in `read`.
+        """
+        self._raise_failure()
+        self._incremental = True
+        parts: list[FetchedPartition] = []
+        try:
+            if self._in_flight:
+                parts += self._receive(0.0)
+            if not self._has_backlog(parts):
+                self._fetch_into(parts, time.monotonic() + timeout_s)
+            if parts:
+                self.problem = ""
+            if self._has_backlog(parts):
+                self._send(self.prefetch_ends, 0)
+        except Unreachable as error:
+            self.problem = str(error)
+            self._retry_later()
+        except MoldauError as error:
+            self._failure = self._failure or error  # the positions are past `parts`, so the caller must get them first
+        if not parts:
+            self._raise_failure()
+        return _merged(parts)
+
+    def _fetch_into(self, parts: list[FetchedPartition], deadline: float) -> None:
+        """Fetch from all leaders, and add the data to `parts`. Brokers wait for data only while `parts` is empty."""
+        while self._failure is None:
+            left_s = max(0.0, deadline - time.monotonic())
+            self._send({}, 0 if parts else min(self._max_wait_ms, math.ceil(left_s * 1000)))
+            if self._in_flight or not parts:
+                parts += self._receive(left_s + _GRACE_S)
+            if parts or time.monotonic() >= deadline:
+                break
+        deadline = time.monotonic() + _GRACE_S
+        while parts and self._in_flight and (left_s := deadline - time.monotonic()) > 0:
+            parts += self._receive(left_s)
+
+    def _has_backlog(self, parts: list[FetchedPartition]) -> bool:
+        """Return whether the responses that brought `parts` left records unread."""
+        return bool(parts) and len(self.drained()) < len(self._ends)
+
+    def _raise_failure(self) -> None:
+        """Raise the error that was held back until the data before it had been returned, if there is one."""
+        if self._failure is not None:
+            failure, self._failure = self._failure, None
+            raise failure
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
         """Yield (partition, record) from the start of a topic to its current end.
@@ -366,37 +398,53 @@ class BulkReader:
         self.interruptions += 1
         self._retry_at = time.monotonic() + _RETRY_S
 
-    def _send(self, ends: Mapping[PartitionKey, int]) -> None:
+    def _send(self, ends: Mapping[PartitionKey, int], wait_ms: int) -> None:
         """Send a Fetch request to each leader that has none in flight. Omit partitions that have reached `ends`."""
         if not self._positions or time.monotonic() < self._retry_at:
             return
         if self._stale:
             self._refresh_leaders()
-        wanted: dict[Address, list[tuple[PartitionKey, PartitionLeader]]] = {}
-        finished = self.at_limit()
-        for key in (key for key in self._positions if key not in finished):
+        if self._by_leader is None:
+            self._by_leader = self._group_by_leader()
+        finished = self.at_limit() | {key for key, end in ends.items() if self._positions.get(key, -1) >= end}
+        for address, assigned in self._by_leader.items():
+            if address in self._in_flight:
+                continue
+            positions = assigned.copy()
+            for key in finished:
+                positions.pop(key, None)
+            if not positions:
+                continue
+            link = self._leaders.link(address)
+            sent_ms = time.time_ns() // 1_000_000
+            try:
+                awaited = link.send(self._request(address, positions, wait_ms))
+            except Unreachable:
+                self._leaders.drop(address)
+                raise
+            self._in_flight[address] = _InFlightFetch(link, awaited, positions, sent_ms)
+
+    def _group_by_leader(self) -> dict[Address, dict[PartitionKey, int]]:
+        """Group the positions by leader. Schedule a retry if a partition has no leader."""
+        grouped: dict[Address, dict[PartitionKey, int]] = {}
+        for key, position in self._positions.items():
             leader = self._leaders.of(key)
             if leader is None:
                 self._retry_later()
             elif self.stops_at_new_history and leader.epoch >= self._epochs.setdefault(key, leader.epoch) + HISTORY_GAP:
                 raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, f"topic {key[0]} was restored or promoted")
-            elif leader.address not in self._in_flight and self._positions[key] < ends.get(key, math.inf):
-                wanted.setdefault(leader.address, []).append((key, leader))
-        for address, partitions in wanted.items():
-            link = self._leaders.link(address)
-            try:
-                awaited = link.send(self._request(partitions))
-            except Unreachable:
-                self._leaders.drop(address)
-                raise
-            positions = {key: self._positions[key] for key, _ in partitions}
-            names = {leader.topic_id: topic for (topic, _), leader in partitions}
-            self._in_flight[address] = _InFlightFetch(link, awaited, positions, names, time.time_ns() // 1_000_000)
+            else:
+                grouped.setdefault(leader.address, {})[key] = position
+        return grouped
+
+    def _refresh_metadata(self, topics: set[str]) -> None:
+        self._by_leader = None
+        self._leaders.refresh(topics)
 
     def _refresh_leaders(self) -> None:
         """Reload the leaders of the assigned partitions. Raise KafkaError if a topic was recreated."""
         topics = {topic for topic, _ in self._positions}
-        self._leaders.refresh(topics)
+        self._refresh_metadata(topics)
         for key in self._positions:
             leader = self._leaders.of(key)
             if leader is not None and self._topic_ids.setdefault(key[0], leader.topic_id) != leader.topic_id:
@@ -404,21 +452,15 @@ class BulkReader:
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and recreated")
         self._stale = False
 
-    def _request(self, partitions: list[tuple[PartitionKey, PartitionLeader]]) -> FetchRequest:
-        topics: dict[str, FetchTopic] = {}
-        for (topic, partition), leader in partitions:
-            asked = topics.setdefault(topic, FetchTopic(topic, leader.topic_id, []))
-            position = self._positions[topic, partition]
-            asked.partitions.append(
-                FetchPartition(partition, leader.epoch, position, partition_max_bytes=self._partition_max_bytes)
-            )
-        return FetchRequest(
-            max_wait_ms=self._max_wait_ms,
-            min_bytes=self._min_bytes,
-            max_bytes=self._max_bytes,
-            isolation_level=self._isolation,
-            topics=list(topics.values()),
+    def _request(self, address: Address, positions: dict[PartitionKey, int], wait_ms: int) -> FetchRequest:
+        """Build the next Fetch request for a leader."""
+        if address not in self._sessions:
+            self._sessions[address] = ConsumerFetchSession(self._leaders.of, self._partition_max_bytes)
+        request = FetchRequest(
+            max_wait_ms=wait_ms, min_bytes=self._min_bytes, max_bytes=self._max_bytes, isolation_level=self._isolation
         )
+        self._sessions[address].fill_request(request, positions, incremental=self._incremental)
+        return request
 
     def _receive(self, timeout_s: float) -> list[FetchedPartition]:
         """Wait for a Fetch response, and return the data of all responses that have arrived."""
@@ -439,31 +481,63 @@ class BulkReader:
                 self._stale = True
                 self.interruptions += 1
                 continue
-            raise_for_error(response.error_code)
-            # Once a partition has records, later partitions may be empty only because the response is full.
-            has_room = True
-            for topic in response.responses:
-                name = topic.topic or flight.names.get(topic.topic_id, "")
-                for data in topic.partitions:
-                    try:
-                        part = self._part((name, data.partition_index), data, flight)
-                    except (KafkaError, CorruptData) as error:
-                        self._failure = self._failure or error
-                        continue
-                    if part is not None:
-                        parts.append(part)
-                    if data.records:
-                        has_room = False
-                    elif has_room and not data.error_code:
-                        self._note_stall((name, data.partition_index), flight)
+            parts += self._parts(response, flight, self._sessions[links[link]])
         return parts
+
+    def _parts(
+        self, response: FetchResponse, flight: _InFlightFetch, session: ConsumerFetchSession
+    ) -> list[FetchedPartition]:
+        """Process a Fetch response, and return its new data."""
+        results = session.accept(response)
+        if response.error_code not in SESSION_LOST:
+            raise_for_error(response.error_code)
+        parts = []
+        size = 0
+        for key, data in results.items():
+            try:
+                part = self._part(key, data, flight)
+            except (KafkaError, CorruptData) as error:
+                self._failure = self._failure or error
+                continue
+            if part is not None:
+                parts.append(part)
+            size += len(data.records or b"")
+            # Once a partition has records, later partitions may be empty only because the response is full.
+            if not size and not data.error_code:
+                self._note_stall(key, flight)
+        if session.omits_only_unchanged(response):
+            has_room = not size or size + self._partition_max_bytes <= self._max_bytes
+            self._note_omitted(session, results, flight, has_room=has_room)
+        return parts
+
+    def _note_omitted(
+        self,
+        session: ConsumerFetchSession,
+        results: dict[PartitionKey, PartitionData],
+        flight: _InFlightFetch,
+        *,
+        has_room: bool,
+    ) -> None:
+        """Treat the partitions that an incremental response omits as if it had listed them without records."""
+        idle = session.idle
+        for key in self.limits:
+            idle.pop(key, None)  # the caller may have changed the limit
+        # Only the times change for idle partitions. There may be thousands of them, so they are updated in bulk.
+        self.empty_at_ms.update(dict.fromkeys(idle, flight.sent_ms))
+        self.timed_ends.update(zip(idle, zip(idle.values(), repeat(flight.sent_ms)), strict=True))
+        for key, data in session.omitted(results).items():
+            self._part(key, data, flight)
+            if key in self.empty_at_ms:
+                idle[key] = data.high_watermark
+            elif has_room:
+                self._note_stall(key, flight)
 
     def _note_stall(self, key: PartitionKey, flight: _InFlightFetch) -> None:
         """Set `problem` if a fetch was empty although the partition has more records. Warn once if this lasts."""
         position, now_s = self._positions.get(key), time.monotonic()
         if position is None or position != flight.positions.get(key) or position >= self._ends.get(key, position):
             return
-        self.problem = f"{key[0]}-{key[1]}: its leader has not sent offset {position} yet; {_REMOTE_HINT}"
+        self.problem = f"{key[0]}-{key[1]}: its leader has not sent offset {position} yet; {REMOTE_HINT}"
         stall = self._stalls.get(key)
         if stall is None or stall[0] != position:
             self._stalls[key] = position, now_s + self._timeout_s
@@ -491,6 +565,10 @@ class BulkReader:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
         raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
+        if position >= end:
+            self._drained.add(key)
+        else:
+            self._drained.discard(key)
         limit = self.limits.get(key, sys.maxsize)
         if data.high_watermark <= limit:
             self.timed_ends[key] = data.high_watermark, flight.sent_ms
@@ -503,15 +581,40 @@ class BulkReader:
         batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
         if not batches or position >= limit:
             return None
-        # Move the partition to the end of the next request. A broker fills a response in request order, so a partition
-        # that always has more data would starve the others.
-        del self._positions[key]
-        self._positions[key] = next_position = min(batches[-1].next_offset, limit)
+        next_position = min(batches[-1].next_offset, limit)
+        self._advance(key, next_position)
         while batches and batches[-1].base_offset >= limit:
             batches.pop()
         committed = list(committed_batches(batches, data.aborted_transactions or []))
         gap = _first_gap(position, batches) if self.finds_gaps else None
         return FetchedPartition(*key, position, next_position, committed, min(end, limit), batches, gap)
+
+    def _advance(self, key: PartitionKey, position: int) -> None:
+        """Set a partition's position after its records were read, and move it to the end of the next request.
+
+        A broker fills a response in request order, so a partition that always has more data would starve the others.
+        """
+        for positions in (self._positions, *(self._by_leader or {}).values()):
+            if positions.pop(key, None) is not None:
+                positions[key] = position
+        if position >= self._ends[key]:
+            self._drained.add(key)
+
+
+def _merged(parts: list[FetchedPartition]) -> list[FetchedPartition]:
+    """Combine the data of consecutive responses into one entry per partition."""
+    merged: dict[PartitionKey, FetchedPartition] = {}
+    for part in parts:
+        key = part.topic, part.partition
+        first = merged.setdefault(key, part)
+        if first is not part:
+            merged[key] = part._replace(
+                position=first.position,
+                batches=first.batches + part.batches,
+                all_batches=[*first.all_batches, *part.all_batches],
+                first_gap=part.first_gap if first.first_gap is None else first.first_gap,
+            )
+    return list(merged.values())
 
 
 def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:

@@ -64,6 +64,9 @@ class LeaderCache:
             self._links[address] = self._connection.open_link(address)
         return self._links[address]
 
+    def is_connected(self, address: Address) -> bool:
+        return address in self._links
+
     def drop(self, address: Address) -> None:
         """Stop using a connection, for example because it is broken or has an abandoned request in flight."""
         link = self._links.pop(address, None)

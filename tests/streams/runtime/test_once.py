@@ -75,13 +75,13 @@ def test_it_does_not_commit_between_the_partitions_of_its_own_transaction(
     early, late = (stage.repartition for stage in plan.stages)
     request, commits = BulkReader._request, list[dict]()
 
-    def delayed(reader: BulkReader, partitions: list) -> object:
+    def delayed(reader: BulkReader, address: tuple, positions: dict, _wait_ms: int) -> object:
         """Hide one repartition topic for five fetches after the other has arrived, as a late commit marker would."""
         if (late, 0) in reader.drained() and len(commits) < 5:
-            partitions = [partition for partition in partitions if partition[0] != (late, 0)]
+            positions.pop((late, 0), None)
             if reader.positions[early, 0]:
                 commits.append(dict(worker.session.committed))
-        return replace(request(reader, partitions), max_wait_ms=10)
+        return request(reader, address, positions, 10)
 
     monkeypatch.setattr(BulkReader, "_request", delayed)
     monkeypatch.setattr(session, "ONCE_IDLE_S", 3600.0)
