@@ -76,6 +76,9 @@ class BulkProducer:
         self._batches: dict[PartitionKey, OpenBatch] = {}
         self._sent: dict[Address, deque[PendingResponse]] = {}
         self._added: set[PartitionKey] = set()  # partitions in the transaction
+        # The size and the offset of the last batch that the transaction has in each partition.
+        self._last_counts: dict[PartitionKey, int] = {}
+        self._last_offsets: dict[PartitionKey, int] = {}
         self._keyless_runs = 0  # rotates the partition for records without a key
         self._known_s = self._used_s = time.monotonic()
 
@@ -133,13 +136,21 @@ class BulkProducer:
         for place in [place for place, batch in self._batches.items() if now - batch.began_s >= LINGER_S]:
             self._send(place)
 
-    def commit(self) -> None:
-        """Flush all records and commit the transaction."""
-        self._add_partitions(self._batches)
+    def flush(self, upcoming: Iterable[PartitionKey] = ()) -> dict[PartitionKey, int]:
+        """Wait until all records are acknowledged. Return the offset after the transaction's records, by partition.
+
+        `upcoming` are partitions that will get records before the commit. Adding them now saves a request.
+        """
+        self._add_partitions([*self._batches, *upcoming])
         for place in list(self._batches):
             self._send(place)
         for address in self._sent:
             self._await_responses(address, 0)
+        return {place: offset + self._last_counts[place] for place, offset in self._last_offsets.items()}
+
+    def commit(self) -> None:
+        """Flush all records and commit the transaction."""
+        self.flush()
         if self._added:
             self._end(committed=True)
 
@@ -185,6 +196,7 @@ class BulkProducer:
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{place[0]}-{place[1]} has no leader")
         sequence = self._steps.sequence(place)
         self._steps.advance(place, sequence, batch.count)
+        self._last_counts[place] = batch.count
         packed = pack_batch(
             b"".join(batch.parts),
             count=batch.count,
@@ -210,6 +222,7 @@ class BulkProducer:
             for topic in answer.responses:
                 for part in topic.partition_responses:
                     raise_for_error(part.error_code, part.error_message)
+                    self._last_offsets[topic.name, part.index] = part.base_offset
 
     def _drain(self) -> bool:
         """Wait for the outstanding Produce responses, and return whether all of them have arrived.
@@ -299,6 +312,8 @@ class BulkProducer:
     def _end(self, *, committed: bool) -> None:
         _with_retries(lambda: self._ask_coordinator(self._steps.end(commit=committed)).error_code, NOT_APPLIED)
         self._added.clear()
+        self._last_counts.clear()
+        self._last_offsets.clear()
 
     def _ask_coordinator(self, step: Step[R]) -> R:
         return self._brokers.node(self._coordinator).ask(*step)
