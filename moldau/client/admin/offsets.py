@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.errors import Unreachable
 from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
@@ -47,16 +46,13 @@ def list_offsets(
         if key in leaders:
             topics = by_leader.setdefault(leaders[key], {})
             topics.setdefault(key[0], []).append(ListOffsetsPartition(key[1], timestamp=time_ms))
-    offsets: dict[PartitionKey, OffsetAndTimestamp] = {}
+    requests = {}
     for leader, topics in by_leader.items():
         request = ListOffsetsRequest(-1, int(read_committed), [ListOffsetsTopic(*item) for item in topics.items()])
         request.timeout_ms = wait_ms
-        try:
-            response = brokers.node(leader).ask(request, ListOffsetsResponse)
-        except Unreachable:
-            if strict:
-                raise
-            continue
+        requests[leader] = request
+    offsets: dict[PartitionKey, OffsetAndTimestamp] = {}
+    for response in brokers.ask_nodes(requests, ListOffsetsResponse, strict=strict).values():
         for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code == ErrorCode.NONE:

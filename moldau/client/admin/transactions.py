@@ -97,9 +97,9 @@ def producer_states(brokers: BrokerPool, producer_ids: Sequence[int]) -> dict[in
 def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[TransactionListing]:
     """Send a ListTransactions request to every broker, and combine the results."""
     listings: list[TransactionListing] = []
-    for node_id in sorted(brokers.nodes()):
-        response = checked(brokers.node(node_id).ask(request, ListTransactionsResponse))
-        if response.unknown_state_filters:
+    requests = dict.fromkeys(sorted(brokers.nodes()), request)
+    for node_id, response in brokers.ask_nodes(requests, ListTransactionsResponse, strict=True).items():
+        if checked(response).unknown_state_filters:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
         listings += [
             TransactionListing(state.transactional_id, state.transaction_state, state.producer_id, node_id)

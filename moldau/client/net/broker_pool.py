@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Self, TypeVar
 
@@ -90,6 +91,28 @@ class BrokerPool:
             return self.at(nodes[node_id])
         except NotListening as error:
             raise Unreachable(str(error)) from None  # NotListening would mean that the whole cluster is down
+
+    def ask_nodes(self, requests: Mapping[int, object], response: type[R], *, strict: bool = False) -> dict[int, R]:
+        """Send each broker its request before waiting for any response. Return the responses by node id.
+
+        A broker that is unreachable is omitted. With `strict`, it raises Unreachable instead.
+        """
+        tolerated = () if strict else (Unreachable,)
+        pending = {}
+        responses = {}
+        try:
+            for node_id, request in requests.items():
+                with suppress(*tolerated):
+                    link = self.node(node_id)
+                    pending[node_id] = link, link.send(request)
+            for node_id, (link, awaited) in pending.items():
+                with suppress(*tolerated):
+                    responses[node_id] = link.receive(awaited, response)
+        finally:
+            for node_id, (link, _) in pending.items():
+                if node_id not in responses:
+                    link.is_broken = True  # otherwise, the next request would get the abandoned response
+        return responses
 
     def metadata(self) -> MetadataResponse:
         """Return the cached Metadata response, which has the brokers and the controller but no topics."""

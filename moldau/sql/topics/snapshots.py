@@ -11,7 +11,7 @@ from moldau.client.admin.metadata import topic_metadata
 from moldau.client.admin.offsets import list_offsets
 from moldau.client.admin.transactions import producer_states
 from moldau.client.config import Connection
-from moldau.client.errors import UNKNOWN_TOPIC, Unreachable, raise_for_error
+from moldau.client.errors import UNKNOWN_TOPIC, raise_for_error
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, operation_names
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, MoldauError
@@ -78,6 +78,9 @@ def take_snapshots(
 class _Partitions:
     """Finds end offsets for the partitions of several topics, such that no transaction is read only in part.
 
+    An attempt fails if a commit overlaps it, and a program commits ten times a second. Each step therefore asks all
+    brokers at once, so that an attempt does not take longer in a larger cluster.
+
     A partition whose offsets cannot be listed counts as offline, and is not asked again.
     """
 
@@ -117,7 +120,9 @@ class _Partitions:
         while True:
             is_last = time.monotonic() >= deadline_s
             stable = self._offsets(LATEST, read_committed=True)
-            high, later = self._offsets(LATEST), self._offsets(LATEST)
+            high = self._offsets(LATEST)
+            # Equal readings prove that no transaction was open between them, so a third reading is not needed.
+            later = high if high == stable else self._offsets(LATEST)
             tails = {key: TransactionTail(stable[key], stable[key], high[key], later[key]) for key in later}
             for _ in self._follow(tails, deadline_s):
                 if not is_last and any(tail.may_be_torn for tail in tails.values()):
@@ -205,13 +210,14 @@ class _Partitions:
             topics = by_leader.setdefault(self._leaders[name, partition], {})
             topic = topics.setdefault(name, FetchTopic(name, self._topics[name].topic_id, []))
             topic.partitions.append(FetchPartition(partition, -1, tail.position, partition_max_bytes=_FETCH_BYTES))
-        for leader, topics in by_leader.items():
-            names = {topic.topic_id: name for name, topic in topics.items()}
-            request = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=4 * _FETCH_BYTES)
-            request.topics = list(topics.values())
-            with suppress(Unreachable):
-                for response in self._brokers.node(leader).ask(request, FetchResponse).responses:
-                    name = response.topic or names[response.topic_id]
-                    yield from (
-                        ((name, data.partition_index), data) for data in response.partitions if not data.error_code
-                    )
+        requests = {
+            leader: FetchRequest(
+                max_wait_ms=wait_ms, min_bytes=1, max_bytes=4 * _FETCH_BYTES, topics=list(topics.values())
+            )
+            for leader, topics in by_leader.items()
+        }
+        names = {topic.topic_id: name for name, topic in self._topics.items()}
+        for response in self._brokers.ask_nodes(requests, FetchResponse).values():
+            for fetched in response.responses:
+                name = fetched.topic or names[fetched.topic_id]
+                yield from (((name, data.partition_index), data) for data in fetched.partitions if not data.error_code)

@@ -22,6 +22,15 @@ def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]
         yield Connection.build(f"127.0.0.1:1,127.0.0.1:{broker.port}", "")
 
 
+def test_an_unreachable_broker_leaves_no_response_of_another_one_unread(connection: Connection) -> None:
+    with BrokerPool(connection) as brokers:
+        (node,) = brokers.nodes()
+        requests = dict.fromkeys((node, node + 1), MetadataRequest(topics=[]))
+        with pytest.raises(Unreachable):
+            brokers.ask_nodes(requests, MetadataResponse, strict=True)
+        assert list(brokers.ask_nodes(requests, MetadataResponse)) == [node]
+
+
 def test_brokers_are_reached_by_bootstrap_and_by_id(connection: Connection) -> None:
     with BrokerPool(connection) as brokers:
         answer = brokers.any.ask(MetadataRequest(topics=[]), MetadataResponse)
