@@ -10,13 +10,14 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.core.protocol.partitioner import partition_of
+from moldau.core.protocol.partitioner import murmur2, partition_of
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.columnar.serde import key_of
@@ -29,6 +30,11 @@ _M = np.uint32(0x5BD1E995)
 _ESCAPED = r'["\\\x00-\x1f]'  # the characters that JSON must escape
 _LOOKUP_ROWS = 4096
 _KEYS_MIN = 64  # With fewer keys than this, processing them one by one is faster.
+# Smaller batches look up the hashes of short keys in a cache, because live input repeats its keys in each stage and in
+# later commits. The cache takes at most 4 MB.
+_CACHED_BATCH_KEYS = 256
+_CACHED_KEY_BYTES = 64
+_cached_hash = lru_cache(1 << 14)(murmur2)
 
 
 def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
@@ -134,8 +140,9 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     result = np.zeros(len(keys), np.int64)
     if partitions == 1:
         return result
-    if len(keys) < _KEYS_MIN:
-        return np.array([partition_of(key, partitions) for key in keys.to_list()], np.int64)
+    if len(keys) < _CACHED_BATCH_KEYS:
+        hashes = [_cached_hash(key) if len(key) <= _CACHED_KEY_BYTES else murmur2(key) for key in keys.to_list()]
+        return (np.array(hashes, np.int64) & 0x7FFF_FFFF) % partitions
     data, begins, sizes = spans_of(keys)
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)

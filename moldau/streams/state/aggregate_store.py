@@ -175,7 +175,7 @@ class AggregateStore(AggregateView):
         if begun:
             self.put(changed[-1])
         self._windows.update(updated)
-        self._is_changed = True
+        self._set_changed(True)
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
 
     def put(self, rows: pl.DataFrame) -> None:
@@ -196,7 +196,7 @@ class AggregateStore(AggregateView):
         """Hide a window from `windows` and from queries. Snapshots keep it until it is removed."""
         self._sorted = None
         self.retired[window] = None
-        self._is_changed = True
+        self._set_changed(True)
 
     def _changing(self, window: int) -> LayeredFrame:
         """Return a window's frame for writing. It is copied first, so that queries keep the committed version."""
@@ -204,14 +204,14 @@ class AggregateStore(AggregateView):
         if known is None:
             self._sorted = None
         self._windows[window] = known.copy() if known else LayeredFrame(self._empty, self._aggregator.keys)
-        self._is_changed = True
+        self._set_changed(True)
         return self._windows[window]
 
     def remove(self, window: int) -> None:
         self.retired.pop(window, None)
         layers = self._windows.pop(window)
         self._sorted = None
-        self._is_changed = True
+        self._set_changed(True)
         if layers.spilled is not None:
             self._dropped.append(layers.spilled)
 
@@ -244,9 +244,15 @@ class AggregateStore(AggregateView):
         for layers in self._windows.values():
             layers.prepare_queries()
 
+    def _set_changed(self, is_changed: bool) -> None:
+        """Record whether there are uncommitted changes, and have the budget measure the store again."""
+        self._is_changed = is_changed
+        if self._budget is not None:
+            self._budget.changed(self)
+
     def _publish(self) -> None:
         """Make the current state visible to queries, and update the memory usage."""
-        self._is_changed = False
+        self._set_changed(False)
         visible = {window: layers for window, layers in self._windows.items() if window not in self.retired}
         self.view._windows, self.view._sorted = visible, None
         self.memory_bytes = sum(layers.memory_bytes() for layers in self._windows.values())

@@ -11,6 +11,7 @@ import os
 import shutil
 import tempfile
 import weakref
+from collections.abc import Iterable
 from itertools import count
 from typing import Protocol
 
@@ -26,6 +27,8 @@ _TRANSACTION_BYTES = 128 << 20  # the memory that the changes of one commit inte
 
 
 class Spillable(Protocol):
+    """A store within a budget. It reports its changes with `MemoryBudget.changed`, so idle stores cost nothing."""
+
     @property
     def memory_bytes(self) -> int:
         """An estimate of the bytes that `spill` would free."""
@@ -49,7 +52,9 @@ class MemoryBudget:
         self._directory = directory
         self._own = ""  # this budget's subdirectory
         self._numbers = count()
-        self._stores: dict[Spillable, None] = {}
+        self._stores: dict[Spillable, int] = {}  # each store's size in bytes when it was last measured
+        self._measured_bytes = 0  # the sum of these sizes
+        self._changed: dict[Spillable, None] = {}  # the stores that have changed since the last commit
         self._disks: dict[Spillable, DiskStore] = {}
         self.is_tight = limit_bytes < _TRANSACTION_BYTES  # whether a large transaction could exceed the budget
         self._failure: Exception | None = None
@@ -57,21 +62,38 @@ class MemoryBudget:
 
     @property
     def used_bytes(self) -> int:
-        return sum(store.memory_bytes for store in list(self._stores))
+        self._measure(self._changed)
+        return self._measured_bytes
 
     def add(self, store: Spillable) -> None:
-        self._stores[store] = None
+        self._stores[store] = 0
+        self.changed(store)
+
+    def changed(self, store: Spillable) -> None:
+        """Note that a store's size has changed, or that it has changes for the next commit."""
+        if store in self._stores:
+            self._changed[store] = None
 
     def remove(self, store: Spillable) -> None:
         """Stop tracking a store.
 
         This method runs in rebalance callbacks, which must be quick. The store's files are deleted later, by `enforce`.
         """
-        self._stores.pop(store, None)
+        self._measured_bytes -= self._stores.pop(store, 0)
+        self._changed.pop(store, None)
 
     def committed(self) -> None:
-        for store in self._stores:
+        """Tell the stores that have changed that their changes were committed."""
+        for store in self._changed:
             store.committed()
+        self._measure(self._changed)
+        self._changed.clear()
+
+    def _measure(self, stores: Iterable[Spillable]) -> None:
+        for store in stores:
+            size = store.memory_bytes
+            self._measured_bytes += size - self._stores[store]
+            self._stores[store] = size
 
     def check(self) -> None:
         """Raise the last disk error again, if there was one.
@@ -86,14 +108,15 @@ class MemoryBudget:
 
         This may raise SpillFailed, SpillCorrupt or MissingExtra.
         """
-        for gone in self._disks.keys() - self._stores.keys():
+        for gone in [store for store in self._disks if store not in self._stores]:
             self._disks.pop(gone).close()
         used = self.used_bytes
         self.is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
         if used > self._room:
             for store in sorted(self._stores, key=lambda store: store.memory_bytes, reverse=True):
                 store.spill()
-                if self.used_bytes <= self._room:
+                self._measure([store])
+                if self._measured_bytes <= self._room:
                     return
 
     def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
@@ -122,7 +145,8 @@ class MemoryBudget:
 
     def close(self) -> None:
         """Forget all stores and delete their files."""
-        self._stores.clear()
+        for store in list(self._stores):
+            self.remove(store)
         self.enforce()
         if self._remove is not None:
             self._remove()

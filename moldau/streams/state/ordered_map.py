@@ -79,6 +79,8 @@ class OrderedMap:
 
     def put(self, key: bytes, value: bytes) -> None:
         old = self._values.get(key, _ABSENT)
+        if not self._before:
+            self._report_change()
         self._before.setdefault(key, old)
         self._values[key] = value
         if self._sorted is not None and (old is _ABSENT or old is None):
@@ -96,6 +98,8 @@ class OrderedMap:
         if self.get(key) is None:
             return
         old = self._values.get(key, _ABSENT)
+        if not self._before:
+            self._report_change()
         self._before.setdefault(key, old)
         if self._disk is None:
             del self._values[key]
@@ -103,6 +107,10 @@ class OrderedMap:
             self._values[key] = None
         if self._sorted is not None and old is not _ABSENT:
             self._sorted.remove(key)
+
+    def _report_change(self) -> None:
+        if self._budget is not None:
+            self._budget.changed(self)
 
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
         """Yield the entries with `start <= key < stop` in order. The iterator must not outlive the transaction."""
@@ -172,6 +180,8 @@ class OrderedMap:
             keys.append(key)
             values.append(new)
         self.memory_bytes += grown
+        if self._taken:
+            self._report_change()
         return keys, values
 
     def committed(self) -> None:
@@ -280,6 +290,7 @@ class OrderedMap:
                 values[key] = value
                 grown += _ENTRY_BYTES + len(key) + len(value or b"")
         self.memory_bytes += grown
+        self._report_change()
         if self._budget is not None:
             self._budget.enforce()
 
@@ -328,6 +339,7 @@ class OrderedMap:
         self._sorted = None
         self._skips.clear()
         self.memory_bytes = 0
+        self._report_change()
 
 
 def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:

@@ -8,6 +8,7 @@ Entries are only appended. A new value of a key is a new entry, and `compact` re
 
 from __future__ import annotations
 
+from struct import Struct
 from typing import Any
 
 import numpy as np
@@ -22,6 +23,8 @@ _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
 _ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
+_ONE_ENTRY = Struct("=qiii")
+_ENTRY_BYTES = _ENTRY.itemsize
 
 
 class PackedEntries:
@@ -38,6 +41,13 @@ class PackedEntries:
         # Caches the keys and the result of the last `find_many`, because a batch often writes the keys that it has just
         # read. The cache is valid until a slot changes.
         self._last: tuple[pl.Series, tuple[Numbers, Numbers, Numbers]] | None = None
+        self.garbage_bytes = 0  # the memory of the deletions and the replaced entries since the last `compact`
+        self._renew_views()
+
+    def _renew_views(self) -> None:
+        """Create the memory views for single keys, which are faster than the arrays. Call this after each resize."""
+        self._entries_view = self.entries.view(np.uint8).data
+        self._data_view = self._data.data
 
     @property
     def memory_bytes(self) -> int:
@@ -49,15 +59,28 @@ class PackedEntries:
         at = code & mask
         while slot := self._slots.item(at):
             if slot >> 31 == code:
-                begin, size, _, _ = self.entries.item(slot & _LOW)
-                if self._data[begin : begin + size].tobytes() == key:
+                begin, size, _, _ = _ONE_ENTRY.unpack_from(self._entries_view, (slot & _LOW) * _ENTRY_BYTES)
+                if self._data_view[begin : begin + size].tobytes() == key:
                     break
             at = at + 1 & mask
         return at, slot & _LOW
 
     def value(self, entry: int) -> bytes | None:
-        begin, skipped, size, _ = self.entries.item(entry)
-        return None if size < 0 else self._data[begin + skipped : begin + skipped + size].tobytes()
+        begin, skipped, size, _ = _ONE_ENTRY.unpack_from(self._entries_view, entry * _ENTRY_BYTES)
+        return None if size < 0 else self._data_view[begin + skipped : begin + skipped + size].tobytes()
+
+    def changes_since(self, start: int) -> dict[bytes, bytes | None]:
+        """Return the keys and the values of `latest(start, count)`. This is faster for few entries."""
+        changes: dict[bytes, bytes | None] = {}
+        data = self._data_view
+        entries = self._entries_view[start * _ENTRY_BYTES : self.count * _ENTRY_BYTES]
+        for begin, key_size, size, previous in _ONE_ENTRY.iter_unpack(entries):
+            key_end = begin + key_size
+            key = data[begin:key_end].tobytes()
+            if previous >= start:
+                del changes[key]
+            changes[key] = None if size < 0 else data[key_end : key_end + size].tobytes()
+        return changes
 
     def find_many(self, keys: pl.Series) -> tuple[Numbers, Numbers, Numbers]:
         """Return the hash, the slot and the latest entry of each key."""
@@ -91,14 +114,24 @@ class PackedEntries:
         is_latest[previous[previous >= start] - start] = False
         return np.flatnonzero(is_latest) + start
 
-    def append(self, key: bytes, value: bytes | None) -> None:
-        """Add an entry. None marks its key as deleted."""
+    def append(self, key: bytes, value: bytes | None, place: int, previous: int) -> None:
+        """Add an entry. None marks its key as deleted. `place` and `previous` are the result of `find`."""
+        slots = self._slots
         entry, begin = self._grow(1, len(data := key + (value or b"")))
-        self._data[begin : self.size] = np.frombuffer(data, np.uint8)
-        place, previous = self.find(key)
-        self.entries[entry] = begin, len(key), -1 if value is None else len(value), previous
+        if self._slots is not slots:
+            place = self.find(key)[0]
+        self._data_view[begin : self.size] = data
+        size = -1 if value is None else len(value)
+        _ONE_ENTRY.pack_into(self._entries_view, entry * _ENTRY_BYTES, begin, len(key), size, previous)
         self._slots[place] = (hash(key) & _LOW) << 31 | entry
-        self._keys, self._last = self._keys + (not previous), None
+        self._last = None
+        if value is None:
+            self.garbage_bytes += _ENTRY_BYTES + len(key)
+        if previous:
+            old_size = _ONE_ENTRY.unpack_from(self._entries_view, previous * _ENTRY_BYTES)[2]
+            self.garbage_bytes += _ENTRY_BYTES + len(key) + max(old_size, 0)
+        else:
+            self._keys += 1
 
     def append_many(self, keys: pl.Series, values: ValueSpans) -> None:
         """Add an entry for each of the distinct keys."""
@@ -115,6 +148,8 @@ class PackedEntries:
         slots, is_new = codes << 31 | np.arange(first, self.count), previous == 0
         self._slots[places[~is_new]] = slots[~is_new]
         self._place(slots[is_new], places[is_new])
+        garbage = np.append(previous[~is_new], first + np.flatnonzero(values.sizes < 0))
+        self.garbage_bytes += int(_sizes(self.entries.take(garbage)).sum()) + len(garbage) * _ENTRY_BYTES
 
     def _grow(self, count: int, size: int) -> tuple[int, int]:
         """Make room for `count` entries with `size` bytes in all. Return the first entry and its position."""
@@ -125,6 +160,7 @@ class PackedEntries:
         for array, used in (self.entries, self.count), (self._data, self.size):
             if used > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
                 array.resize(used + used // 32, refcheck=False)
+                self._renew_views()
         return first, begin
 
     def _place(self, slots: Numbers, places: Numbers) -> None:
@@ -141,12 +177,6 @@ class PackedEntries:
         self._slots, self._keys = np.zeros(1 << int((len(slots) + room + 1) / _LOAD_MAX).bit_length(), np.int64), 0
         for part in np.array_split(slots, 1 + len(slots) // _MOVED_ENTRIES):
             self._place(part, part >> 31 & len(self._slots) - 1)
-
-    def garbage_bytes(self, start: int, stop: int) -> int:
-        """Return the memory of the deletions in a range of entries, and of the entries that the range has replaced."""
-        rows = self.entries[start:stop]
-        garbage = np.append(rows["previous"][rows["previous"] > 0], start + np.flatnonzero(rows["value"] < 0))
-        return int(_sizes(self.entries.take(garbage)).sum()) + len(garbage) * _ENTRY.itemsize
 
     def compact(self, *, keeps_deletions: bool) -> None:
         """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory."""
@@ -167,6 +197,8 @@ class PackedEntries:
             self.count, self.size = self.count + len(rows), self.size + len(data)
         self._data.resize(self.size, refcheck=False)
         self.entries.resize(self.count, refcheck=False)
+        self._renew_views()
+        self.garbage_bytes = 0
 
 
 def _sizes(entries: npt.NDArray[Any]) -> Numbers:

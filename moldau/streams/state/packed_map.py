@@ -44,11 +44,15 @@ class PackedMap:
         # The snapshots that are still being written. Entries must not be renumbered while there are any.
         self._snapshots = WeakSet[Frames]()
         self._renumbered()
+        self._report_change()
+
+    def _report_change(self) -> None:
+        if self._budget is not None:
+            self._budget.changed(self)
 
     def _renumbered(self) -> None:
         """Reset everything that refers to entries by number. All entries must be committed."""
         self._committed = self._taken = self._table.count
-        self._garbage = 0
         # The index for range scans: sorted columns of keys, and the number of the first entry that is not indexed yet.
         self._index: tuple[list[pl.Series], int] = [], 1
 
@@ -72,9 +76,10 @@ class PackedMap:
         return replaced(values, absent, spans_of(binary(self._disk.get_many(taken(keys, absent).to_list()))))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
-        if self.get(key) != value:
+        place, entry = self._table.find(key)
+        if value != (self._table.value(entry) if entry or self._disk is None else self._disk.get(key)):
             with self.lock:
-                self._table.append(key, value)
+                self._table.append(key, value, place, entry)
 
     delete = put
 
@@ -126,20 +131,25 @@ class PackedMap:
 
     def take_changes(self) -> Changes:
         """Return the keys that were written since the last call, and their values."""
-        self.committed()
-        if self._taken == self._table.count:
+        if self._committed < self._taken:
+            self.committed()
+        table, start = self._table, self._taken
+        if start == table.count:
             return [], []
-        entries, self._taken = self._table.latest(self._taken, self._table.count), self._table.count
-        return self._table.keys(entries).to_list(), column_of(self._table.values(entries)).to_list()
+        self._taken = table.count
+        self._report_change()
+        if table.count - start < COLUMN_MIN:
+            changes = table.changes_since(start)
+            return list(changes), list(changes.values())
+        entries = table.latest(start, table.count)
+        return table.keys(entries).to_list(), column_of(table.values(entries)).to_list()
 
     def committed(self) -> None:
         """Make the changes from the last `take_changes` visible to queries, and free the memory of old values."""
         table = self._table
         with self.lock:
-            if self._committed < self._taken:
-                self._garbage += table.garbage_bytes(self._committed, self._taken)
-                self._committed = self._taken
-            is_due = self._garbage > max(GARBAGE_MIN, table.memory_bytes // 4)
+            self._committed = self._taken
+            is_due = table.garbage_bytes > GARBAGE_MIN and table.garbage_bytes > table.memory_bytes // 4
             if is_due and self._committed == table.count and not self._snapshots:
                 table.compact(keeps_deletions=self._disk is not None)
                 self._renumbered()
@@ -161,6 +171,7 @@ class PackedMap:
         self.put_many(list(latest), list(latest.values()))
         self._taken = self._table.count
         self.committed()
+        self._report_change()
         if self._budget is not None:
             self._budget.enforce()
 

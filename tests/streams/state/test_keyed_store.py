@@ -18,12 +18,12 @@ from tests.support.scale import amount, seed_range
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", seed_range("store_seeds", test=2, prove=100))
-@pytest.mark.parametrize("packed", [False, True])
-def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
+@pytest.mark.parametrize(("packed", "column_min"), [(False, 2), (True, 2), (True, 1000)])
+def test_a_store_equals_a_dict(packed, column_min, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
     for module in keyed_store, packed_map:
-        monkeypatch.setattr(module, "COLUMN_MIN", 2)
+        monkeypatch.setattr(module, "COLUMN_MIN", column_min)
     monkeypatch.setattr(packed_entries, "hash", lambda key: zlib.crc32(key) % 199 * 7919, raising=False)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
     monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
@@ -79,7 +79,7 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
             assert store.view.page(b"", most=1000) == sorted(committed.items())
             budget.committed()
             budget.enforce()
-            assert budget.used_bytes <= limit
+            assert store._map.memory_bytes == budget.used_bytes <= limit
             committed, committed_expiries = dict(model), dict(expiries)
             if choice < 0.973:
                 taken = store.snapshot(len(log), "")

@@ -27,9 +27,10 @@ MIB = 1 << 20
 @dataclass(eq=False)
 class Store:
     memory_bytes: int
+    commits: int = 0
 
     def committed(self) -> None:
-        pass
+        self.commits += 1
 
     def spill(self) -> None:
         self.memory_bytes = 0
@@ -53,6 +54,22 @@ def test_the_largest_stores_spill_until_the_reserve_is_free(
         budget.add(store)
     budget.enforce()
     assert ([store.memory_bytes // MIB for store in stores], budget.is_tight) == (kept_mib, is_tight)
+
+
+def test_a_commit_visits_only_the_stores_that_have_changed() -> None:
+    budget, idle, busy = MemoryBudget(), Store(5), Store(7)
+    budget.add(idle)
+    budget.add(busy)
+    budget.committed()
+    del idle.memory_bytes  # Measuring the idle store now fails.
+    busy.memory_bytes = 9
+    budget.changed(busy)
+    budget.committed()
+    budget.enforce()
+    assert (idle.commits, busy.commits, budget.used_bytes) == (1, 2, 14)
+    budget.remove(busy)
+    budget.changed(busy)
+    assert budget.used_bytes == 5
 
 
 def test_a_keyed_store_estimates_at_least_its_memory_and_a_spill_frees_it(tmp_path: Path) -> None:
