@@ -9,7 +9,7 @@ import venv
 from pathlib import Path
 
 from bench.sides import ClientFailed
-from tests.support import peer
+from tests.support import foreign, peer
 
 FLINK_VERSION = "2.2.1"  # as in flink.pom.xml
 QUIX_VERSION = "3.28.1"
@@ -29,9 +29,16 @@ def quix_command() -> list[str]:
     return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / "quix_jobs.py")]
 
 
-def pathway_command() -> list[str]:
+def pathway_command(program: str = "pathway_jobs.py") -> list[str]:
     """Return the command that runs a view in Pathway. Raise ClientFailed if Pathway is not installed."""
-    return [str(_installed(_pathway_home()) / "bin" / "python"), "-I", str(HERE / "pathway_jobs.py")]
+    return [str(_installed(_pathway_home()) / "bin" / "python"), "-I", str(HERE / program)]
+
+
+def kafka_streams_command() -> list[str]:
+    """Return the command that runs the live count in Kafka Streams, with the libraries of the tests' Java client."""
+    _, home = foreign.command("java-exactly-once")
+    options = "-Xmx1G", "-XX:+UseParallelGC", "-XX:-UseDynamicNumberOfCompilerThreads"
+    return ["java", *options, "-cp", f"{home}/libs/*", str(HERE / "LiveCount.java")]
 
 
 def mirror_maker_class_path() -> str:

@@ -1,0 +1,1 @@
+"""Measures the delay and the CPU use of stream programs with live input."""
