@@ -7,7 +7,7 @@ import select
 import socket
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Self, TypeVar
 
@@ -128,15 +128,27 @@ class BrokerConnection:
         if version is None and not self._state.versions:
             self.versions()
         frame, awaited = self._state.encode(request, version)
-        self._in_flight += 1
+        self._send_frames(frame, [awaited])
+        return awaited
+
+    def send_together(self, requests: Sequence[tuple[Any, int | None]]) -> list[PendingResponse]:
+        """Send several (request, version) pairs like `send`, but in one write, so that they arrive together."""
+        if not self._state.versions and any(version is None for _, version in requests):
+            self.versions()
+        encoded = [self._state.encode(request, version) for request, version in requests]
+        awaited = [pending for _, pending in encoded]
+        self._send_frames(b"".join(frame for frame, _ in encoded), awaited)
+        return awaited
+
+    def _send_frames(self, frames: bytes, awaited: Sequence[PendingResponse]) -> None:
+        self._in_flight += len(awaited)
         try:
-            self._socket.sendall(frame)
+            self._socket.sendall(frames)
         except TimeoutError:
             self.is_broken = True
-            raise Unreachable(f"{awaited.api.name} could not be sent in time") from None
+            raise Unreachable(f"{awaited[0].api.name} could not be sent in time") from None
         except OSError as error:
             raise self._lost(error) from None
-        return awaited
 
     def receive(self, awaited: PendingResponse, response: type[R]) -> R:
         """Wait for the response to `awaited`, which must be the oldest request in flight.

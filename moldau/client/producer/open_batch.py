@@ -1,12 +1,13 @@
-"""A record batch that is being filled, for the bulk producer."""
+"""Encodes record batches for our producers: gradually with `OpenBatch`, or at once with `transactional_batch`."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from moldau.client.producer.same_key_encoder import OFFSET_DELTAS, RECORDS_MAX
+from moldau.core.protocol.batch import ProducerSequence, pack_batch
 from moldau.core.protocol.primitives import zigzag
 
 BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
@@ -14,6 +15,13 @@ BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
 _CACHED_VARINTS_MAX = 1 << 14
 _NULL, _ZERO = b"\1", b"\0"
 _PLAIN_START = b"\0\0"  # the start of a record with no attributes and a timestamp delta of 0
+_COMPRESSED_FROM_BYTES = 512  # a smaller batch would hardly shrink
+
+RecordHeaders = Sequence[tuple[str, str | bytes | None]]
+# A record's topic, key, value, timestamp, partition (or -1), headers, and a callback that receives its offset.
+RecordTuple = tuple[
+    str, bytes | None, bytes | None, int | None, int, RecordHeaders | None, Callable[[int], None] | None
+]
 
 
 class OutgoingRecord(Protocol):
@@ -110,7 +118,41 @@ class OpenBatch:
         return largest
 
 
-def encode_headers(headers: Sequence[tuple[str, bytes | None]]) -> bytes:
+def transactional_batch(
+    records: Sequence[RecordTuple], now_ms: int, producer: ProducerSequence, compression: str
+) -> bytes:
+    """Encode at most `RECORDS_MAX` records as one batch. A timestamp of None or 0 means `now_ms`."""
+    varints = _VARINTS
+    parts: list[bytes] = []
+    first_ms = latest_ms = records[0][3] or now_ms
+    for index, (_, key, value, timestamp, _, headers, _) in enumerate(records):
+        time_ms = timestamp or now_ms
+        if time_ms > latest_ms:
+            latest_ms = time_ms
+        body = b"".join(
+            (
+                _ZERO,
+                varints[time_ms - first_ms],
+                OFFSET_DELTAS[index],
+                _NULL if key is None else varints[len(key)] + key,
+                _NULL if value is None else varints[len(value)] + value,
+                encode_headers(headers) if headers else _ZERO,
+            )
+        )
+        parts += varints[len(body)], body
+    data = b"".join(parts)
+    return pack_batch(
+        data,
+        count=len(records),
+        timestamp=first_ms,
+        max_timestamp=latest_ms,
+        compression=compression if len(data) >= _COMPRESSED_FROM_BYTES else "none",
+        producer=producer,
+        transactional=True,
+    )
+
+
+def encode_headers(headers: RecordHeaders) -> bytes:
     """Encode a record's headers: their count, then each name and value."""
     parts = [_VARINTS[len(headers)]]
     for name, value in headers:

@@ -1,8 +1,8 @@
-"""Builds the requests of Kafka's transaction protocol for our two transactional producers.
+"""Builds the requests of Kafka's transaction protocol for our transactional producers.
 
 Each method that builds a request returns a `Step`: the request, its response class and its version. The producers send
-the request and handle errors. `TransactionalProducer` recovers by itself. `BulkProducer` raises, and its caller falls
-back to librdkafka.
+the request and handle errors. `TransactionalProducer` and `DirectProducer` retry by themselves. `BulkProducer` raises,
+and its caller falls back to librdkafka.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from moldau.client.model import PartitionKey
 from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -30,6 +31,7 @@ ACKS_ALL = -1
 # Request versions that behave the same under every transaction.version: partitions are added explicitly, and EndTxn
 # leaves the epoch alone.
 _PRODUCE_TV1, _END_TXN_TV1, _ADD_PARTITIONS, _INIT_PRODUCER_ID = 9, 3, 3, 4
+_ADD_OFFSETS = 3
 _SEQUENCE_MASK = 0x7FFF_FFFF
 
 # Retriable errors which show that the request had no effect.
@@ -81,7 +83,9 @@ class TransactionSteps:
         """Build the request that adds partitions to the transaction. `add_partitions_error` reads its response."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         for topic, partition in partitions:
-            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(partition)
+            if topic not in topics:
+                topics[topic] = AddPartitionsToTxnTopic(topic)
+            topics[topic].partitions.append(partition)
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self.transactional_id,
             v3_and_below_producer_id=self.producer_id,
@@ -90,9 +94,18 @@ class TransactionSteps:
         )
         return request, AddPartitionsToTxnResponse, _ADD_PARTITIONS
 
+    def add_offsets(self, group: str) -> Step[AddOffsetsToTxnResponse]:
+        """Build the request that adds a group's partition of `__consumer_offsets` to the transaction."""
+        request = AddOffsetsToTxnRequest(self.transactional_id, self.producer_id, self.epoch, group)
+        return request, AddOffsetsToTxnResponse, _ADD_OFFSETS
+
     def produce(self, data: TopicProduceData, timeout_ms: int) -> Step[ProduceResponse]:
+        """Build a transactional Produce request for one topic."""
+        return self.produce_topics([data], timeout_ms)
+
+    def produce_topics(self, topics: list[TopicProduceData], timeout_ms: int) -> Step[ProduceResponse]:
         """Build a transactional Produce request with acks=all."""
-        request = ProduceRequest(self.transactional_id, ACKS_ALL, timeout_ms, [data])
+        request = ProduceRequest(self.transactional_id, ACKS_ALL, timeout_ms, topics)
         return request, ProduceResponse, None if self.is_tv2 else _PRODUCE_TV1
 
     def end(self, *, commit: bool) -> Step[EndTxnResponse]:

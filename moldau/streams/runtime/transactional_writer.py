@@ -1,4 +1,8 @@
-"""Writes a stream worker's output records and consumed offsets in Kafka transactions."""
+"""Writes a stream worker's output records and consumed offsets in Kafka transactions.
+
+A small transaction's records are buffered, and written together with its offsets (see `direct_writes`). All other
+records go to librdkafka at once.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +23,13 @@ from moldau.client.diagnostics.authorization_errors import (
     explain_authorization,
 )
 from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
+from moldau.client.errors import error_text
 from moldau.client.producer.call_timeout import call_within
+from moldau.client.producer.open_batch import RecordTuple, encode_headers
+from moldau.core.base.errors import InvariantBroken, MoldauError
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
 from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
 from moldau.worker.tracing import HEADER, Span, Tracer
@@ -39,12 +47,14 @@ _DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
 # A transaction's records are kept in memory for `repeat_transaction`, but only up to this size.
 _REPEATABLE_BYTES = 32 << 20
 _WRITE_BYTES = 250  # the estimated memory per kept record, in addition to its key and value
+_PLAIN_TYPES = frozenset({bytes, type(None)})  # librdkafka converts or rejects keys and values of other types
 
 
 class TransactionalWriter:
     """Writes records and offsets with one transactional producer.
 
-    The first write after a commit begins the next transaction.
+    The first write after a commit begins the next transaction. No record may be written between `send_offsets` and
+    `commit`.
     """
 
     def __init__(
@@ -58,7 +68,13 @@ class TransactionalWriter:
         *,
         is_repeatable: bool,
     ) -> None:
-        self._repeatable_bytes = self._room = _REPEATABLE_BYTES if is_repeatable else 0
+        self._repeatable_bytes = _REPEATABLE_BYTES if is_repeatable else 0
+        self._small_bytes = 0  # a smaller transaction may be written directly; set by `open`
+        self._size = 0  # the open transaction's estimated size; it may stop growing above both limits
+        self._direct = DirectWrites(connection, transactional_id, app)
+        self._buffer: list[RecordTuple] | None = None  # None if librdkafka writes the records of this epoch
+        self._sent: int | None = None  # the length of `_buffer` when the offsets were sent
+        self._known_topic = ""
         self._report = refusals.delivered if refusals.needs_reports else None
         self._app = app
         self._connection = connection
@@ -68,7 +84,7 @@ class TransactionalWriter:
         self._tracer = tracer
         self._span: Span | None = None  # the tracing span that covers the work of the next commit
         self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
-        self._writes: list[Iterable[tuple[Any, ...]]] = []  # the open transaction's records; iterable only once
+        self._writes: list[Iterable[tuple[Any, ...]]] = []  # the records that librdkafka got; iterable only once
         self.in_transaction = False
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
         self._timestamps: dict[str, int | None] = {}
@@ -79,12 +95,19 @@ class TransactionalWriter:
         If `known_topic` names an existing topic, first request its metadata, only to open a connection. Without a
         connection, librdkafka would wait half a second before it looks for the coordinator again.
         """
-        if known_topic:
+        self._known_topic = known_topic
+        self._small_bytes = small_transaction_bytes(self._connection.settings, self._refusals.batch_settings)
+        self._init_transactions()
+
+    def _init_transactions(self) -> None:
+        """Start a new producer epoch, in which small transactions are written directly if possible."""
+        if self._known_topic:
             with suppress(KafkaException):  # `init_transactions` reports errors
                 for _ in range(2):  # the bootstrap connection is closed after the first response
-                    self._producer.list_topics(known_topic, _CONNECT_S)
+                    self._producer.list_topics(self._known_topic, _CONNECT_S)
         with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
             self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+        self._buffer = [] if self._small_bytes and not self._refusals.needs_reports else None
 
     def _new_producer(self) -> Producer:
         return self._connection.producer(
@@ -111,16 +134,46 @@ class TransactionalWriter:
         return min([_LINGER_MS, *(int(ms) // 10 for ms in timeouts if ms.isdecimal())])
 
     def adopt_timeout(self) -> None:
-        """Replace the producer if the transaction timeout has changed, because a producer's timeout is fixed.
+        """Replace the producer if the transaction timeout has changed, or if transactions have become small again.
 
-        Call this between transactions.
+        A producer's timeout is fixed, and direct writes need a new epoch. Call this between transactions.
         """
-        if self._producer_timeout_ms != self._timeout.ms:
+        if self._producer_timeout_ms != self._timeout.ms or self._direct.resume_if_due():
             self._replace_producer()
 
     def _replace_producer(self) -> None:
+        self._direct.end_epoch()
         self._producer, self._producer_timeout_ms = self._new_producer(), self._timeout.ms
-        self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+        if self._small_bytes:
+            self._direct.await_markers()
+        self._init_transactions()
+
+    def _stop_buffering(self) -> None:
+        """Pass the buffered records to librdkafka, which then writes all records until the next epoch."""
+        if self._sent is not None:
+            raise InvariantBroken("a record was written after the transaction's offsets")
+        records = self._buffer or []
+        try:
+            if self._direct.has_written:
+                self._replace_producer()
+                self.in_transaction = False
+            self.begin()
+        except (KafkaException, MoldauError) as error:  # the engine would blame other errors on the current record
+            raise WriteFailed(error_text(error)) from error
+        self._direct.end_epoch()
+        self._buffer = None
+        self._rewrite(records)
+
+    def _rewrite(self, records: Iterable[tuple[Any, ...]]) -> None:
+        """Write all records of the open transaction again, without counting them twice."""
+        counts = self.counts.copy()
+        self._size = 0
+        try:
+            for record in records:
+                self.write(*record)
+        except Unwritable as error:  # it is too late to skip this record
+            raise WriteFailed(str(error)) from error
+        self.counts = counts
 
     def write(
         self,
@@ -142,7 +195,6 @@ class TransactionalWriter:
         self.counts[topic] += 1
         if topic not in self._timestamps:
             self._timestamps[topic] = timestamp
-        delivered = self._report if written is None else _offset_callback(written, self._refusals)
         if topic in (oversized := self._refusals.oversized).limits and oversized.exceeds(topic, key, value):
             raise self._rejected(topic, f"Message size too large for max.message.bytes={oversized.limits[topic]}")
         suspect = None
@@ -153,9 +205,19 @@ class TransactionalWriter:
             self._flush()
         if self._tracer is not None:
             headers = [*(pair for pair in headers or () if pair[0] != HEADER), (HEADER, self.traced(()).traceparent)]
+        size = _WRITE_BYTES + len(key or b"") + len(value or b"")
         try:
             if not self.in_transaction:
                 self.begin()
+            if self._buffer is not None:
+                total = self._size + size + (len(encode_headers(headers)) if headers else 0)
+                is_plain = type(key) in _PLAIN_TYPES and type(value) in _PLAIN_TYPES and (timestamp or 0) >= 0
+                if is_plain and total < self._small_bytes:
+                    self._buffer.append((topic, key, value, timestamp, partition, headers, written))
+                    self._size = total
+                    return
+                self._stop_buffering()
+            delivered = self._report if written is None else _offset_callback(written, self._refusals)
             while True:
                 try:
                     if headers:
@@ -172,8 +234,8 @@ class TransactionalWriter:
             if error.args[0].code() == KafkaError._STATE:
                 raise WriteFailed("an earlier write of the transaction has failed") from error
             raise WriteFailed(f"{topic}: {error.args[0].str()}") from error
-        if self._room > 0:
-            self._room -= _WRITE_BYTES + len(key or b"") + len(value or b"")
+        self._size += size
+        if self._size < self._repeatable_bytes:
             self._writes.append(((topic, key, value, timestamp, partition, headers, written),))
         if suspect is not None:
             self._flush(suspect, timestamp)
@@ -188,12 +250,17 @@ class TransactionalWriter:
     ) -> int:
         """Write records in bulk, without a Python call for each, and return how many were written.
 
-        Writing stops at the first problem, and nothing is written if records need tracing or individual checks. The
-        caller passes the remaining records to `write`, which waits or reports the error.
+        Writing stops at the first problem, and nothing is written if records need buffering, tracing or individual
+        checks. The caller passes the remaining records to `write`, which waits or reports the error.
         """
         if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
-        size = 0 if times and self._room <= 0 else sum(map(len, filter(None, chain(keys, values))))
+        needs_size = not times or self.can_repeat or self._size + _WRITE_BYTES * len(keys) < self._small_bytes
+        size = sum(map(len, filter(None, chain(keys, values)))) if needs_size else 0
+        if self._buffer is not None:
+            if self._size + _WRITE_BYTES * len(keys) + size < self._small_bytes:
+                return 0
+            self._stop_buffering()
         results: list[None] = []  # counts the successful calls, even if a later call raises
         with suppress(KafkaException, BufferError, TypeError):  # a null timestamp raises TypeError
             self.begin()
@@ -210,8 +277,8 @@ class TransactionalWriter:
         if count := len(results):
             self.counts[topic] += count
             self._timestamps.setdefault(topic, times[0] if times else None)
-        if count and self._room > 0:
-            self._room -= _WRITE_BYTES * count + size
+            self._size += _WRITE_BYTES * count + size
+        if count and self.can_repeat:
             timestamps: Iterable[int | None] = times or repeat(None)
             self._writes.append(zip(repeat(topic, count), keys, values, timestamps, repeat(partition), strict=False))
         return count
@@ -253,9 +320,21 @@ class TransactionalWriter:
             self.in_transaction = True
 
     def commit(self) -> None:
+        """Commit the open transaction."""
+        # librdkafka does not end a transaction to which it has added nothing. Without offsets, it needs the records.
+        if self._buffer and len(self._buffer) != self._sent:
+            self._stop_buffering()
         with unwrap_fatal_errors():
             self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
-        self._writes, self._room, self.in_transaction = [], self._repeatable_bytes, False
+        if self._buffer is None:
+            is_small = self._size < self._small_bytes and not self._refusals.needs_reports
+            self._direct.count_indirect_commit(is_small=is_small)
+        else:
+            self._buffer = []
+        self._writes = []
+        self._size = 0
+        self._sent = None
+        self.in_transaction = False
         self._refusals.committed()
         self._report = self._refusals.delivered if self._refusals.needs_reports else None
         self._end_span(None)
@@ -263,20 +342,29 @@ class TransactionalWriter:
     @property
     def can_repeat(self) -> bool:
         """Whether all records of the open transaction were kept for `repeat_transaction`."""
-        return self._room > 0
+        return self._size < self._repeatable_bytes
 
     def repeat_transaction(self) -> None:
         """Abort the open transaction, and write its records again in a new one."""
-        writes, self._writes, counts = self._writes, [], self.counts.copy()
-        self._room = self._repeatable_bytes
+        records = chain(self._buffer or (), *self._writes)
+        self._writes = []
+        self._sent = None
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the abort may have left a gap in the old producer's sequence numbers
         self._producer.begin_transaction()
-        for record in chain.from_iterable(writes):
-            self.write(*record)
-        self.counts = counts
+        self._rewrite(records)
 
     def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
+        """Add the offsets to the transaction, and write the buffered records."""
+        send = partial(self._send_offsets, positions, group)
+        if self._buffer is not None and self._sent is None and any(position.offset >= 0 for position in positions):
+            if self._direct.write(self._buffer, send, min(_REQUEST_TIMEOUT_S, self._producer_timeout_ms / 1000)):
+                self._sent = len(self._buffer)
+                return
+            self._stop_buffering()
+        send()
+
+    def _send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
         """Add the offsets to the transaction, and give up if that takes too long.
 
         librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
@@ -300,10 +388,11 @@ class TransactionalWriter:
         """Abort the open transaction."""
         self._end_span(sys.exc_info()[1])
         try:
-            if self.in_transaction:
+            if self.in_transaction and self._direct.allows_abort:
                 self._producer.abort_transaction(_REQUEST_TIMEOUT_S if clean else 1.0)
         except KafkaException as error:
             logger.debug("the last transaction was not aborted: %s", error)
+        self._direct.end_epoch()
 
     def collect_reports(self) -> None:
         """Process the remaining delivery reports after `close`, to learn which records were rejected."""

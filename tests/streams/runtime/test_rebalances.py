@@ -104,7 +104,7 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
 
                 def send_offsets(positions: Any, group: Any) -> None:
                     if stale:
-                        session.writer._producer.send_offsets_to_transaction(positions, stale.pop(), 30)
+                        TransactionalWriter.send_offsets(session.writer, positions, stale.pop())
                         raise AssertionError("the broker has accepted an old generation")
                     TransactionalWriter.send_offsets(session.writer, positions, group)
 

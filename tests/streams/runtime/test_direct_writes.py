@@ -1,0 +1,234 @@
+"""Small transactions need one Produce request per broker, and keep the guarantees of librdkafka's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka.admin import NewTopic
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
+from moldau.client.model import LATEST
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.producer.direct_producer import DirectProducer
+from moldau.core.protocol.batch import Record
+from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
+from moldau.streams.errors import WriteFailed
+from moldau.streams.runtime.direct_writes import RESUME_COMMITS_MIN, small_transaction_bytes
+from moldau.streams.runtime.rejected_records import RejectedRecords
+from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.transactional_writer import TransactionalWriter
+from tests.streams.brokers import small_broker
+from tests.support import peer
+from tests.support.brokers.cluster import Cluster
+from tests.support.scale import only_in_prove
+from tests.support.wire.topic_admin import make_topic
+
+NUMBERS = count()
+PARTITIONS = 3
+
+
+class Program:
+    """A writer whose group, transactional id and output topic have the same name."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self.connection = connection
+        self.name = name
+        timeout = TransactionTimeout(connection.settings)
+        self.writer = TransactionalWriter(name, connection, name, RejectedRecords(), timeout, None, is_repeatable=True)
+        self.writer.open(name)
+        with closing(Consumer({"group.id": name, "log_level": 0})) as consumer:
+            self._group = consumer.consumer_group_metadata()
+
+    def send(self, *values: bytes) -> None:
+        for value in values:
+            self.writer.write(self.name, b"key", value, partition=0)
+        self.writer.send_offsets([TopicPartition(self.name, 0, 1)], self._group)
+
+    def commit(self, *values: bytes) -> None:
+        self.send(*values)
+        self.writer.commit()
+        self.writer.adopt_timeout()
+
+    def records(self, partition: int) -> list[Record]:
+        with closing(DirectProducer(self.connection, self.name, self.name)) as producer:
+            producer.await_markers()
+        records: list[Record] = []
+        with BulkReader(self.connection) as reader:
+            ends = reader.offsets([(self.name, partition)], LATEST)
+            reader.seek(dict.fromkeys(ends, 0))
+            while reader.forget_finished(ends):
+                records += [record for part in reader.read(1.0) for record in part.records()]
+        return records
+
+    def values(self) -> list[bytes | None]:
+        return [record.value for record in self.records(0)]
+
+    def close(self) -> None:
+        self.writer.close(clean=True)
+
+
+def new_program(connection: Connection) -> closing[Program]:
+    name = f"direct-{next(NUMBERS)}"
+    make_topic(connection.bootstrap, name, PARTITIONS)
+    return closing(Program(connection, name))
+
+
+@pytest.fixture(scope="module", params=[pytest.param("moldau", marks=pytest.mark.slow), *only_in_prove("kafka")])
+def connection(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
+    if request.param == "kafka" and (reason := peer.missing()):
+        pytest.skip(reason)
+    directory = tmp_path_factory.mktemp("direct")
+    with peer.ApacheKafka(directory) if request.param == "kafka" else small_broker(directory) as broker:
+        yield Connection.build(f"127.0.0.1:{broker.port}", "", overrides={"reconnect.backoff.ms": "20"})
+
+
+@pytest.fixture
+def program(connection: Connection) -> Iterator[Program]:
+    with new_program(connection) as created:
+        yield created
+
+
+@pytest.fixture
+def requests(monkeypatch: pytest.MonkeyPatch) -> list[ProduceRequest]:
+    """Collect the Produce requests of our own codec."""
+    sent: list[ProduceRequest] = []
+    send = BrokerConnection.send
+
+    def observed(link: BrokerConnection, request: Any, version: int | None = None) -> Any:
+        if isinstance(request, ProduceRequest):
+            sent.append(request)
+        return send(link, request, version)
+
+    monkeypatch.setattr(BrokerConnection, "send", observed)
+    return sent
+
+
+def test_one_request_stores_the_same_records_as_librdkafka(program: Program, requests: list[Any]) -> None:
+    def run(target: Program) -> tuple[Any, ...]:
+        offsets: dict[int, int] = {}
+        for number in range(40):
+            headers = [("text", "é"), ("null", None), ("bytes", b"")][: number % 4]
+            value = b"value" * (number - 1) if number else None
+            written = partial(offsets.__setitem__, number)
+            target.writer.write(target.name, b"k" * number, value, 1000 + number * 7 % 11, -1, headers, written)
+        target.writer.write(target.name, None, b"", 5, 2)
+        target.commit()
+        return offsets, [target.records(partition) for partition in range(PARTITIONS)]
+
+    with new_program(program.connection.with_settings({"partitioner": "murmur2_random"})) as other:
+        expected = run(other)
+    assert not requests
+    assert run(program) == expected
+    assert len(requests) == 1
+
+
+def test_a_large_transaction_suspends_direct_writes(program: Program, requests: list[Any]) -> None:
+    large = [b"%d" % number for number in range(5000)]
+    program.commit(b"first")
+    program.commit(*large)
+    for _ in range(RESUME_COMMITS_MIN):
+        program.commit(b"small")
+    assert len(requests) == 1
+    program.commit(b"direct")
+    program.writer.write(program.name, b"key", b"buffered", partition=0)
+    assert program.writer.write_many(program.name, large, large, None, 0) == len(large)
+    program.commit()
+    assert len(requests) == 2
+    expected = [b"first", *large, *[b"small"] * RESUME_COMMITS_MIN, b"direct", b"buffered", *large]
+    assert program.values() == expected
+    assert program.writer.counts == {program.name: len(expected)}
+
+
+def test_a_transaction_without_offsets_is_committed(program: Program) -> None:
+    program.commit(b"first")
+    program.writer.write(program.name, None, b"second", partition=0)
+    program.writer.commit()
+    assert program.values() == [b"first", b"second"]
+
+
+def test_a_missing_topic_is_created(program: Program) -> None:
+    offsets: list[int] = []
+    program.commit(b"first")
+    program.writer.write(f"{program.name}-new", None, b"value", written=offsets.append)
+    program.commit(b"second")
+    assert (offsets, program.values()) == ([0], [b"first", b"second"])
+
+
+def test_aborted_records_are_invisible(program: Program) -> None:
+    program.send(b"repeated")
+    program.writer.repeat_transaction()
+    program.commit()
+    program.send(b"aborted")
+    program.close()
+    assert program.values() == [b"repeated"]
+
+
+@pytest.mark.parametrize("before", [[], [b"before"]])
+def test_a_fenced_writer_adds_nothing_to_its_successor(program: Program, before: list[bytes]) -> None:
+    for value in before:
+        program.commit(value)
+    with closing(Program(program.connection, program.name)) as successor:
+        with pytest.raises((KafkaException, WriteFailed), match=r"(?i)fenced"):
+            program.send(b"zombie")
+        successor.commit(b"successor")
+    assert program.values() == [*before, b"successor"]
+
+
+def test_a_lost_response_causes_no_duplicate(
+    program: Program, requests: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receive = BrokerConnection.receive
+
+    def lose_second(link: BrokerConnection, awaited: Any, response: Any) -> Any:
+        result = receive(link, awaited, response)
+        if response is ProduceResponse and len(requests) == 2:
+            link.close()
+            raise Unreachable("the connection broke")
+        return result
+
+    monkeypatch.setattr(BrokerConnection, "receive", lose_second)
+    for value in (b"1", b"2", b"3"):
+        program.commit(value)
+    assert (len(requests), program.values()) == (4, [b"1", b"2", b"3"])
+
+
+def test_a_rejected_batch_fails_the_transaction(program: Program) -> None:
+    program.writer.write(program.name, b"key", b"from the future", 1 << 60, 1)
+    with pytest.raises(WriteFailed, match=f"{program.name}-1"):
+        program.send(b"valid")
+
+
+@pytest.mark.prove
+def test_direct_writes_continue_while_leaders_and_coordinators_move(tmp_path: Path, requests: list[Any]) -> None:
+    with Cluster(tmp_path, {"default.replication.factor": "3"}) as cluster:
+        connection = Connection.build(cluster.bootstrap, "", overrides={"transaction.timeout.ms": "30000"})
+        admin = connection.admin()
+        admin.create_topics([NewTopic("moving", PARTITIONS, 3)])["moving"].result()
+        cluster.wait_in_sync("moving")
+        with closing(Program(connection, "moving")) as program:
+            program.commit(b"first")
+            for node in list(cluster.running.values()):
+                node.stop()
+                requests.clear()
+                program.commit(b"moved")
+                assert requests
+                node.start()
+                cluster.wait_in_sync("moving")
+            assert program.values() == [b"first", b"moved", b"moved", b"moved"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [({"session.timeout.ms": "6000"}, 5000), ({"message.max.bytes": "2000"}, 2000), ({"partitioner": "fnv1a"}, 0)],
+)
+def test_settings_limit_direct_writes(settings: dict[str, str], expected: int) -> None:
+    assert small_transaction_bytes(settings, {"batch.size": 5000}) == expected
