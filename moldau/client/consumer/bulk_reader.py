@@ -139,6 +139,7 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
+        self.fetch_sizes: dict[PartitionKey, int] = {}  # lowers `partition_max_bytes` for single partitions
         # Stop prefetching at these offsets. An unneeded fetch would stay in flight, and prevent the reuse of its
         # connection.
         self.prefetch_ends: Mapping[PartitionKey, int] = {}
@@ -459,6 +460,7 @@ class BulkReader:
         request = FetchRequest(
             max_wait_ms=wait_ms, min_bytes=self._min_bytes, max_bytes=self._max_bytes, isolation_level=self._isolation
         )
+        self._sessions[address].fetch_sizes = self.fetch_sizes
         self._sessions[address].fill_request(request, positions, incremental=self._incremental)
         return request
 

@@ -6,7 +6,7 @@ no records to return and the same high watermark as before. Without a session, e
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from moldau.client.model import PartitionKey
 from moldau.client.net.leader_cache import PartitionLeader
@@ -41,6 +41,7 @@ class ConsumerFetchSession:
     def __init__(self, leader_of: Callable[[PartitionKey], PartitionLeader | None], partition_max_bytes: int) -> None:
         self._leader_of = leader_of
         self._partition_max_bytes = partition_max_bytes
+        self.fetch_sizes: Mapping[PartitionKey, int] = {}  # lower limits for single partitions
         self._id = _NO_SESSION
         self._sent_epoch = _FINAL_EPOCH
         self._next_epoch = _FULL_EPOCH
@@ -116,7 +117,8 @@ class ConsumerFetchSession:
                 topics[topic] = FetchTopic(topic, leader.topic_id, [])
                 self._topic_ids[topic] = leader.topic_id
                 self._topic_names[leader.topic_id] = topic
-            asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=self._partition_max_bytes)
+            size = min(self.fetch_sizes.get(key, INT_MAX), self._partition_max_bytes)
+            asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=size)
             topics[topic].partitions.append(asked)
             self.idle.pop(key, None)
         return list(topics.values())
