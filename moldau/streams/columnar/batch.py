@@ -19,7 +19,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES, field_column
-from moldau.streams.columnar.frames import set_columns, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, are_same, set_columns, take_rows
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.json_cells import ROWS_MIN, cell_class, parsed_cells
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
@@ -35,6 +35,8 @@ ROW_KEY = "\0row_key"  # the original key of a re-keyed result, which identifies
 ROW_TIME, ROW_HEADERS = "\0row_time", "\0row_headers"  # the timestamp and headers stored with a table row
 SAME_VALUE = "\0same_value"  # marks both records of an update that changes only the timestamp or headers
 CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
+
+_ROW_NUMBERS = pl.Series(np.arange(QUERY_ROWS, dtype=np.uint32))
 
 
 class ChangeKind(IntEnum):
@@ -200,13 +202,17 @@ def with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
 
     A deletion whose key changes becomes a retraction, because a tombstone under the new key could delete other rows.
     """
-    if CHANGE in frame.columns:
-        is_moved = (frame[CHANGE] == ChangeKind.DELETE) & frame[KEY].ne_missing(keys)
-        frame = frame.with_columns(frame[CHANGE].set(is_moved, int(ChangeKind.RETRACT)))
-    return frame.with_columns(keys.alias(KEY))
+    columns = [keys.alias(KEY)]
+    if CHANGE in frame.columns and frame[CHANGE].min() == ChangeKind.DELETE:
+        changes = frame[CHANGE].to_numpy(writable=True)
+        changes[(changes == int(ChangeKind.DELETE)) & ~are_same(frame[KEY], keys)] = ChangeKind.RETRACT
+        columns.append(pl.Series(CHANGE, changes))
+    return set_columns(frame, columns)
 
 
 def row_numbers(name: str, count: int) -> pl.Series:
+    if count < QUERY_ROWS:
+        return _ROW_NUMBERS.slice(0, count).alias(name)
     return pl.Series(name, np.arange(count, dtype=np.uint32))
 
 

@@ -10,6 +10,7 @@ The sizes are i32 and the integers are i64, both little-endian. The first byte i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -18,8 +19,8 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.decompression import Octets
-from moldau.streams.columnar.frames import frame_of, take_columns
-from moldau.streams.columnar.grouping import first_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, constant_column, frame_of, take_columns
+from moldau.streams.columnar.grouping import few_groups, find_groups
 from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans, arrow_column, load_kernels
 
 Flags = npt.NDArray[np.bool_]
@@ -43,13 +44,18 @@ def binary(values: Sequence[bytes | None]) -> pl.Series:
     return pl.Series(values, dtype=pl.Binary)
 
 
+def single(value: bytes) -> pl.Series:
+    """Return a column with one constant, to compare or concatenate it with each value of another column."""
+    return constant_column("", value, pl.Binary, 1)
+
+
 def nulls(size: int) -> pl.Series:
     return _NULL.new_from_index(0, size)
 
 
 def taken(column: pl.Series, at: Numbers) -> pl.Series:
     """Return the values of a binary column at the given indexes. The index -1 gives null."""
-    if len(at) and at.min() < 0:
+    if len(at) and at[at.argmin()] < 0:
         column, at = pl.concat([_NULL, column]), at + 1
     return take_columns([column], at)[0]
 
@@ -62,42 +68,45 @@ def replaced(spans: ValueSpans, at: Numbers, values: ValueSpans) -> ValueSpans:
 
 
 def are_null(column: pl.Series) -> Flags:
-    return ~are_true(column == column) if column.null_count() else np.zeros(len(column), np.bool_)
+    if not column.null_count():
+        return np.zeros(len(column), np.bool_)
+    if len(column) < QUERY_ROWS:
+        return np.array([value is None for value in column.to_list()], np.bool_)
+    return column.is_null().to_numpy()
 
 
 def are_true(flags: pl.Series) -> Flags:
     """Convert a boolean column to an array, in which null is false."""
-    if len(flags) < 4 * SPANS_MIN:  # `fill_null` plans a query, which is slow for few rows
+    if not flags.null_count():
+        return flags.to_numpy()
+    if len(flags) < QUERY_ROWS:  # `fill_null` plans a query, which is slow for few rows
         return np.array(flags.to_list(), np.bool_)
     return flags.fill_null(False).to_numpy()
 
 
 def first_indexes(*columns: pl.Series | Numbers) -> Numbers:
     """Return, for each row of the columns, the index of the first equal row. Null equals null."""
-    frame = frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)])
-    return first_rows(frame, frame.columns).to_numpy().astype(np.int64)
+    firsts, numbers = numbered(*columns)
+    return firsts[numbers]
 
 
 def numbered(*columns: pl.Series | Numbers) -> tuple[Numbers, Numbers]:
     """Group equal rows, and number the groups. Return each group's first row index, and each row's group number."""
-    firsts = first_indexes(*columns)
-    is_first = firsts == np.arange(len(firsts))
-    return is_first.nonzero()[0], is_first.cumsum()[firsts] - 1
+    return few_groups(columns) or find_groups(frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)]))
 
 
 def last_indexes(*columns: pl.Series | Numbers) -> Numbers:
     """Return the index of the last occurrence of each distinct row, in the order of the first occurrences."""
     lasts, numbers = numbered(*columns)
-    np.maximum.at(lasts, numbers, np.arange(len(numbers)))
+    if len(lasts) < len(numbers):
+        np.maximum.at(lasts, numbers, np.arange(len(numbers)))
     return lasts
 
 
 def spans_of(column: pl.Series) -> ValueSpans:
     """Copy the values of a binary column into one buffer, without gaps."""
-    if len(column) < SPANS_MIN:
-        values = column.to_list()
-        sizes = np.array([-1 if value is None else len(value) for value in values], np.int64)
-        return _adjacent(np.frombuffer(bytearray().join(filter(None, values)), np.uint8), sizes)
+    if len(column) < QUERY_ROWS:
+        return spans_of_list(column.to_list())
     # Rename the column, because Arrow does not allow NUL in a name.
     array = column.rechunk().alias("").to_arrow(compat_level=pl.CompatLevel.oldest())
     _, offsets, data = array.buffers()
@@ -105,6 +114,12 @@ def spans_of(column: pl.Series) -> ValueSpans:
     return ValueSpans(
         np.frombuffer(data or b"", np.uint8), ends[:-1].copy(), np.where(are_null(column), -1, np.diff(ends))
     )
+
+
+def spans_of_list(values: Sequence[bytes | None]) -> ValueSpans:
+    """Copy the values of a list into one buffer, without gaps."""
+    sizes = np.array([-1 if value is None else len(value) for value in values], np.int64)
+    return _adjacent(np.frombuffer(bytearray().join(filter(None, values)), np.uint8), sizes)
 
 
 def lines_of(column: pl.Series) -> ValueSpans:
@@ -140,8 +155,8 @@ def zipped(*parts: ValueSpans, target: Octets | None = None) -> ValueSpans:
 def column_of(spans: ValueSpans) -> pl.Series:
     """Return the values as a binary column. If they are in order, it shares their buffer, which must not change."""
     data, begins, sizes = spans
-    if len(sizes) < SPANS_MIN:
-        return spans.to_column()
+    if len(sizes) < QUERY_ROWS:
+        return binary(spans.to_list())
     is_present, bounds = sizes >= 0, np.array([begins, begins + sizes]).T[sizes >= 0].ravel()
     if not len(bounds) or (bounds[1:] < bounds[:-1]).any():
         return spans.to_column()
@@ -192,5 +207,6 @@ def unpack_any(spans: ValueSpans, convert: Callable[[Any], Sequence[bytes | None
     return unpack(spans)
 
 
+@cache
 def _head(width: int) -> np.dtype[Any]:
     return np.dtype([("size", "<i4"), ("numbers", "<i8", (width,))])

@@ -33,7 +33,7 @@ class ColumnReader:
     def __call__(self, frame: pl.DataFrame) -> list[pl.Series]:
         """Evaluate the expressions on `frame`, and return one column for each."""
         # Unlike `select`, `with_columns` repeats a constant for every row.
-        computed = frame.with_columns(**self._computed) if self._computed else frame
+        computed = frame.with_columns_seq(**self._computed) if self._computed else frame
         columns = {name: computed[name] for name in self._computed}
         columns |= {name: frame[field].alias(name) for name, field in self._fields.items()}
         for name, text in self._constants.items():

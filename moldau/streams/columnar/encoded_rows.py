@@ -64,6 +64,8 @@ class EncodedRows:
 
     def canonical(self, rows: pl.Series) -> pl.Series:
         """Encode rows again, so that equal values have the same bytes. No row may be null."""
+        if len(rows) < ROWS_MIN:
+            return self._serde.encode_column(self.decode(rows.to_list()))
         batch = numbered_batch(rows.to_frame(), self._value, self.lazy(rows))
         column = json_column(batch)
         return self._serde.encode_column(batch.rows) if column is None else column

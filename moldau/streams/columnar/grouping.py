@@ -14,11 +14,11 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.frames import take_columns, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, take_columns, take_rows
 from moldau.streams.columnar.records import Numbers, load_kernels
 
 ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait for compilation.
-_QUERY_ROWS = 512  # A dict groups fewer rows than this faster than a polars query.
+_SIMPLE_TYPES = {pl.Int64, pl.String, pl.Binary}
 _INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
@@ -130,9 +130,31 @@ def _groups_of_words(words: list[Numbers]) -> Groups:
     return Groups(firsts[:groups], numbers)
 
 
+def few_groups(columns: Sequence[pl.Series | Numbers]) -> Groups | None:
+    """Group a small batch with a dict. Return None if it is large, or if a key is neither an integer nor a string."""
+    if (count := len(columns[0])) >= QUERY_ROWS:
+        return None
+    lists = []
+    for column in columns:
+        if isinstance(column, np.ndarray):
+            lists.append(column.tolist())
+        elif type(column.dtype) in _SIMPLE_TYPES:
+            lists.append(column.to_list())
+        else:
+            return None
+    keys = lists[0] if len(lists) == 1 else zip(*lists, strict=True)
+    known: dict[Any, int] = {}
+    rows = list(map(known.setdefault, keys, range(count)))
+    if len(known) == count:
+        return Groups(np.arange(count), np.arange(count))
+    firsts = np.fromiter(known.values(), np.int64, len(known))
+    return Groups(firsts, firsts.searchsorted(rows))
+
+
 def find_groups(keys: pl.DataFrame) -> Groups:
-    """Group the rows of `keys` by all its columns, with a kernel if possible and otherwise with polars."""
-    if (groups := groups_of(keys.get_columns())) is not None:
+    """Group the rows of `keys` by all its columns, with a dict or a kernel if possible and otherwise with polars."""
+    columns = keys.get_columns()
+    if (groups := few_groups(columns) or groups_of(columns)) is not None:
         return groups
     rows = first_rows(keys, keys.columns).to_numpy()
     is_first = rows == np.arange(len(rows))
@@ -141,11 +163,9 @@ def find_groups(keys: pl.DataFrame) -> Groups:
 
 def first_rows(frame: pl.DataFrame, by: Sequence[str]) -> pl.Series:
     """Return, for each row, the index of the first row of its group."""
-    if (groups := groups_of([frame[name] for name in by])) is not None:
+    columns = [frame[name] for name in by]
+    if (groups := few_groups(columns) or groups_of(columns)) is not None:
         return pl.Series(groups.firsts.astype(np.uint32)[groups.numbers])
-    if frame.height < _QUERY_ROWS and all(frame[name].dtype in (pl.Int64, pl.String, pl.Binary) for name in by):
-        keys = zip(*(frame[name].to_list() for name in by), strict=True)
-        return pl.Series(list(map(dict[Any, int]().setdefault, keys, range(frame.height))), dtype=pl.UInt32)
     return frame.with_row_index(_INDEX).select(pl.first(_INDEX).over(by)).to_series()
 
 

@@ -19,7 +19,7 @@ import polars as pl
 
 from moldau.core.protocol.partitioner import murmur2, partition_of
 from moldau.streams.columnar.binary import spans_of
-from moldau.streams.columnar.frames import frame_of, take_columns
+from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_columns
 from moldau.streams.columnar.serde import key_of
 
 NULL_GROUP = rb"\N"
@@ -60,7 +60,7 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
     if not nulls:
         return keys
     if groups.width == 1:
-        if groups.dtypes[0] in (pl.String, pl.Binary) and keys.bin.ends_with(NULL_GROUP).any():
+        if groups.dtypes[0] in (pl.String, pl.Binary) and _may_look_like_null(keys):
             keys = pl.Series([key and _escaped(key) for key in keys], dtype=pl.Binary)
         return keys.fill_null(NULL_GROUP) if keys.null_count() else keys
     if not keys.null_count():
@@ -69,14 +69,21 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
     return pl.Series([key or key_of(next(rows)) for key in keys.to_list()], dtype=pl.Binary)
 
 
+def _may_look_like_null(keys: pl.Series) -> bool:
+    """Return false if it is certain that no key needs an escape."""
+    if len(keys) < QUERY_ROWS:
+        return NULL_GROUP in b"".join(filter(None, keys.to_list()))
+    return keys.bin.ends_with(NULL_GROUP).any()
+
+
 def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     """Return the record key of each row, or null for a row that contains a null."""
+    if groups.dtypes == [pl.Int64]:
+        return integer_keys(groups.to_series())
     if groups.height >= _KEYS_MIN and any(dtype in (pl.Date, pl.Decimal) for dtype in groups.dtypes):
         groups = frame_of(list(map(_key_text, groups)))
     if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
         return groups.to_series().cast(pl.Binary)
-    if groups.dtypes == [pl.Int64]:
-        return integer_keys(groups.to_series())
     if groups.width > 1 and groups.height >= _KEYS_MIN and all(map(_needs_no_escapes, groups)):
         cells = ",".join('"{}"' if dtype == pl.String else "{}" for dtype in groups.dtypes)
         return groups.select(pl.format(f"[{cells}]", *map(pl.nth, range(groups.width)))).to_series().cast(pl.Binary)

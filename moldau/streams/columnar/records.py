@@ -28,6 +28,7 @@ PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
 _LINES_MIN = 256
 SPANS_MIN = 128  # Fewer values than this are faster to copy in Python.
+_COPIED_BYTES = 1 << 15  # A buffer up to this size is copied, because bytes are sliced faster than a memory view.
 _LINE = 10
 
 
@@ -43,8 +44,11 @@ class ValueSpans(NamedTuple):
         return ValueSpans(self.data, self.begins[at], self.sizes[at])
 
     def to_list(self) -> list[bytes | None]:
-        view = self.data.data
         places = zip(self.begins.tolist(), (self.begins + self.sizes).tolist(), strict=True)
+        if len(self.data) <= _COPIED_BYTES:
+            data = self.data.tobytes()
+            return [None if end < begin else data[begin:end] for begin, end in places]
+        view = self.data.data
         return [None if end < begin else view[begin:end].tobytes() for begin, end in places]
 
     def to_column(self) -> pl.Series:

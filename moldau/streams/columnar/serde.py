@@ -34,6 +34,7 @@ logger = logging.getLogger("moldau.streams")
 _FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096
 # Matches a number with more than 17 significant digits, which is more than a float can hold.
 _LONG_FRACTION = re.compile(rb"[:,\[] ?-?(?=\d+\.)[0.]*+(?:\d\.?){17}[0.]*+[1-9]")
+_LINES_MIN = 256  # Fewer values than this are decoded faster one by one than as lines.
 _POST_INIT_SAMPLES = 64
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 _CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})
@@ -110,7 +111,10 @@ class ValueSerde:
             return list(values)
         if self._samples_left and len(values):
             self._check_post_init(values[0])
-        if self._plain is None and len(values) > 1:
+        if self._plain is None and len(values) < _LINES_MIN and self._searches_left <= 0:
+            with suppress(Exception):  # `_each` retries or reports the value that fails.
+                return list(map(self._json.decode, values))
+        elif self._plain is None and len(values) > 1:
             joined = b"\n".join([*values, b""])
             # If there are as many lines as values, no value contains a line feed.
             feeds = np.flatnonzero(np.frombuffer(joined, np.uint8) == ord("\n"))

@@ -22,7 +22,9 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
 )
-from moldau.streams.columnar.frames import set_columns, take_rows
+from moldau.streams.columnar.binary import single
+from moldau.streams.columnar.frames import QUERY_ROWS, are_same, set_columns, take_rows
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.row_metadata import (
     EVERYTHING,
     metadata_read,
@@ -32,8 +34,9 @@ from moldau.streams.dsl.topology import InputNode, Step
 
 TARGET = "\0target"  # the column with the output topic that a routing step has chosen
 
-_IS_INSERT = pl.col(CHANGE) == int(ChangeKind.INSERT)
-_IS_OLD = pl.col(CHANGE) == int(ChangeKind.UPDATE_BEFORE)
+_INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)  # NumPy is slow with enums.
+_IS_INSERT = pl.col(CHANGE) == _INSERT
+_IS_OLD = pl.col(CHANGE) == _UPDATE_BEFORE
 
 
 def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
@@ -42,26 +45,43 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
     `batch` is the output of `step`.
     """
     frame = batch.frame
-    if CHANGE not in frame.columns or not (frame[CHANGE].to_numpy() == ChangeKind.UPDATE_BEFORE).any():
+    if CHANGE not in frame.columns or not np.count_nonzero(frame[CHANGE].to_numpy() == _UPDATE_BEFORE):
+        return batch
+    identity = [name for name in (KEY, TIME, ROW_KEY, TARGET) if name in frame.columns]
+    find = _unreplaced_singly if frame.height < QUERY_ROWS else _unreplaced
+    if not len(unreplaced := find(frame, identity, is_table=step.is_table)):
         return batch
     changes = frame[CHANGE].to_numpy(writable=True)
-    identity = [name for name in (KEY, TIME, ROW_KEY, TARGET) if name in frame.columns]
-    is_replaced = changes[1:] == ChangeKind.INSERT
+    changes[unreplaced] = ChangeKind.DELETE if has_table_keys(step) else ChangeKind.RETRACT
+    return batch.having(set_columns(batch.frame, [pl.Series(CHANGE, changes)]))
+
+
+def _unreplaced(frame: pl.DataFrame, identity: list[str], *, is_table: bool) -> Numbers:
+    """Return the indexes of the old values after which no new value has the same `identity` columns."""
+    changes = frame[CHANGE].to_numpy()
+    is_replaced = changes[1:] == _INSERT
     for column in map(frame.get_column, identity):
-        these, following = column[:-1], column[1:]
-        # `eq_missing` runs a query, which is slow for a small batch.
-        is_replaced &= (these.eq_missing(following) if column.null_count() else these == following).to_numpy()
-    is_alone = (changes == ChangeKind.UPDATE_BEFORE) & ~np.append(is_replaced, False)
-    if not is_alone.any():
-        return batch
+        is_replaced &= are_same(column[:-1], column[1:])
+    is_alone = (changes == _UPDATE_BEFORE) & ~np.append(is_replaced, False)
     # `flat_map` and `explode` turn one row into several records. An update then has all the old records before the new
     # ones, so look for any later insert, not only at the next record.
-    if not step.is_table:
+    if not is_table and is_alone.any():
         frame = frame.with_row_index("\0index")
         last_insert = pl.when(_IS_INSERT).then("\0index").max().over(identity)
         is_alone = frame.select(_IS_OLD & (last_insert < pl.col("\0index")).fill_null(True)).to_series().to_numpy()
-    changes[is_alone] = ChangeKind.DELETE if has_table_keys(step) else ChangeKind.RETRACT
-    return batch.having(set_columns(batch.frame, [pl.Series(CHANGE, changes)]))
+    return np.flatnonzero(is_alone)
+
+
+def _unreplaced_singly(frame: pl.DataFrame, identity: list[str], *, is_table: bool) -> Numbers:
+    """Do the same as `_unreplaced`, but faster for few records."""
+    changes = frame[CHANGE].to_list()
+    rows = list(zip(*(frame[name].to_list() for name in identity), strict=True))
+    inserts = {at: rows[at] for at, change in enumerate(changes) if change == _INSERT}
+    alone = [at for at, change in enumerate(changes) if change == _UPDATE_BEFORE and inserts.get(at + 1) != rows[at]]
+    if alone and not is_table:
+        last_inserts = {row: at for at, row in inserts.items()}
+        alone = [at for at in alone if last_inserts.get(rows[at], -1) < at]
+    return np.array(alone, np.int64)
 
 
 def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
@@ -80,8 +100,8 @@ def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
 
 def without_old_values(batch: ColumnBatch) -> ColumnBatch:
-    is_kept = batch.frame[CHANGE].to_numpy() != ChangeKind.UPDATE_BEFORE
-    return batch.having(take_rows(batch.frame, np.flatnonzero(is_kept)))
+    is_kept = batch.frame[CHANGE].to_numpy() != _UPDATE_BEFORE
+    return batch.having(take_rows(batch.frame, is_kept.nonzero()[0]))
 
 
 def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
@@ -101,10 +121,14 @@ def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
 
 def with_row_keys(batch: ColumnBatch) -> ColumnBatch:
     """Append each record's key to the column ROW_KEY, so that rows can be identified after their keys change."""
-    key = pl.col(KEY).fill_null(b"")
+    keys = _without_nulls(batch.frame[KEY])
     if ROW_KEY in batch.frame.columns:
-        key = pl.col(ROW_KEY).fill_null(b"") + pl.lit(b"\0") + key
-    return batch.having(batch.frame.with_columns(key.alias(ROW_KEY)))
+        keys = _without_nulls(batch.frame[ROW_KEY]) + single(b"\0") + keys
+    return batch.having(set_columns(batch.frame, [keys.alias(ROW_KEY)]))
+
+
+def _without_nulls(keys: pl.Series) -> pl.Series:
+    return keys.fill_null(b"") if keys.null_count() else keys
 
 
 def has_table_keys(step: Step) -> bool:

@@ -28,7 +28,8 @@ from moldau.streams.columnar.batch import (
     row_numbers,
     with_keys,
 )
-from moldau.streams.columnar.frames import drop_columns, select_columns
+from moldau.streams.columnar.column_reader import ColumnReader
+from moldau.streams.columnar.frames import constant_column, drop_columns, filter_rows, select_columns, set_columns
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.integer_arithmetic import integer_column
 from moldau.streams.columnar.json_cells import cells_of
@@ -56,25 +57,28 @@ class Evaluator:
 
     def __init__(self) -> None:
         self._compiled: dict[tuple[int, int], tuple[pl.Expr, list[str]]] = {}  # by the ids of expression and type
+        self._readers: dict[tuple[int, int], ColumnReader] = {}  # by the same ids
 
     def filtered(self, predicate: Selector, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         if not isinstance(predicate, Expr):
             return (kept for kept, _ in self.split(predicate, batch, rejections))
         condition, fields = self._compile(predicate, batch.value)
-        return attempted(batch, rejections, lambda piece: piece.having(piece.with_fields(fields).filter(condition)))
+        return attempted(
+            batch, rejections, lambda piece: piece.having(filter_rows(piece.with_fields(fields), condition))
+        )
 
     def split(
         self, predicate: Selector, batch: ColumnBatch, rejections: DroppedRecords
     ) -> Iterator[tuple[ColumnBatch, ColumnBatch]]:
         """Yield pairs of batches: the records for which `predicate` is true, and the other records."""
         for piece, results in self.evaluated(predicate, batch, rejections, _truth, pl.Boolean):
-            is_true = results.fill_null(False)
-            yield piece.having(piece.frame.filter(is_true)), piece.having(piece.frame.filter(~is_true))
+            is_true = results.fill_null(False) if results.null_count() else results
+            yield piece.having(filter_rows(piece.frame, is_true)), piece.having(filter_rows(piece.frame, ~is_true))
 
     def keyed(self, key: Selector, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         """Yield the records with the new keys that `key` computes."""
         for piece, results in self.evaluated(key, batch, rejections, _key, pl.Binary):
-            frame = piece.frame.drop(name for name in piece.frame.columns if name.startswith(RECORD_MARK))
+            frame = drop_columns(piece.frame, *(name for name in piece.frame.columns if name.startswith(RECORD_MARK)))
             yield piece.having(with_keys(frame, group_keys(results.alias("key").to_frame())))
 
     def evaluated(
@@ -92,11 +96,11 @@ class Evaluator:
         if not len(batch):
             return
         if isinstance(selector, Expr):
-            expr, fields = self._compile(selector, batch.value)
-            named = expr.alias(RESULT)
-            yield from attempted(
-                batch, rejections, lambda piece: (piece, piece.with_fields(fields).with_columns(named)[RESULT])
-            )
+            key = id(selector), id(batch.value)
+            if key not in self._readers:
+                self._readers[key] = ColumnReader({RESULT: selector}, batch.value.schema)
+            read, fields = self._readers[key], self._compile(selector, batch.value)[1]
+            yield from attempted(batch, rejections, lambda piece: (piece, read(piece.with_fields(fields))[0]))
             return
         batch = batch.materialized()
         frame, results = _succeeded(batch, called(lambda value: convert(selector(value)), batch, rejections))
@@ -111,17 +115,16 @@ class Evaluator:
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
         # Assemble the frame from its columns. A polars query is ten times slower for fields that only pass through.
-        columns = inputs.to_dict() | {ROW: row_numbers(ROW, len(batch))}
-        known = {name: field for name, field in what.passed.items() if field in columns}
-        first, *outputs = (column for name, column in columns.items() if name.startswith("\0"))
-        outputs += [columns[field].alias(name) for name, field in known.items()]
+        names = inputs.columns
+        known = {name: field for name, field in what.passed.items() if field in names}
+        outputs = [row_numbers(ROW, len(batch)), *(inputs[field].alias(name) for name, field in known.items())]
         integers = [integer_column(name, expr, inputs) for name, expr in what.computed.items()]
         if all(column is not None for column in integers):
             outputs += [column for column in integers if column is not None]
         else:
-            results = inputs.with_columns(expr.alias(name) for name, (expr, _) in compiled.items())
+            results = inputs.with_columns_seq(expr.alias(name) for name, (expr, _) in compiled.items())
             outputs += map(results.get_column, compiled)
-        frame = first.to_frame().hstack(outputs)
+        frame = set_columns(_without_fields(inputs), outputs)
         source = batch.having(inputs)
 
         def rows() -> list[Any]:
@@ -168,8 +171,8 @@ def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
         return batch.having(with_keys(frame, group_keys(select_columns(frame, fields), nulls=True)))
     # Turn old values into plain retractions, because without a key a new value cannot replace them.
     if CHANGE in frame.columns:
-        frame = frame.with_columns(frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT)))
-    return batch.having(frame.with_columns(pl.lit(None, pl.Binary).alias(KEY)))
+        frame = set_columns(frame, [frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT))])
+    return batch.having(set_columns(frame, [constant_column(KEY, None, pl.Binary, frame.height)]))
 
 
 def attempted(batch: ColumnBatch, rejections: DroppedRecords, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
@@ -209,7 +212,7 @@ def mapped(
         frame, results = _succeeded(batch, _called_for_new_values(what.function, batch, rejections))
     else:
         frame, results = _succeeded(batch, called(what.function, batch, rejections))
-    return ColumnBatch(frame.with_columns(row_numbers(ROW, len(results))), value, results)
+    return ColumnBatch(set_columns(frame, [row_numbers(ROW, len(results))]), value, results)
 
 
 def peeked(
@@ -335,13 +338,18 @@ def _results(
     return results
 
 
+def _without_fields(frame: pl.DataFrame) -> pl.DataFrame:
+    """Return the internal columns of a frame."""
+    return drop_columns(frame, *set(frame.columns).difference(internal_columns(frame)))
+
+
 def _succeeded(batch: ColumnBatch, outcomes: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
     """Return the internal columns and the results of the records whose result is not FAILED.
 
     The columns that hold the values' fields are left out. They may be outdated, because the user's function may have
     changed the values.
     """
-    frame = batch.frame.select(internal_columns(batch.frame))
+    frame = _without_fields(batch.frame)
     results = [result for result in outcomes if result is not FAILED]
     if len(results) < len(outcomes):
         frame = frame.filter(pl.Series([result is not FAILED for result in outcomes]))
@@ -350,7 +358,7 @@ def _succeeded(batch: ColumnBatch, outcomes: list[Any]) -> tuple[pl.DataFrame, l
 
 def _flattened(batch: ColumnBatch, lists: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
     """Flatten each record's list of results, and repeat the record's internal columns for every result."""
-    frame = batch.frame.select(internal_columns(batch.frame))
+    frame = _without_fields(batch.frame)
     results = [result for items in lists if items is not FAILED for result in items]
     return frame[np.repeat(np.arange(len(lists)), [0 if items is FAILED else len(items) for items in lists])], results
 

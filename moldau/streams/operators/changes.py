@@ -11,14 +11,15 @@ import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW_TIME, SAME_VALUE, TIME, ChangeKind
-from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, taken
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW_TIME, SAME_VALUE, TIME, ChangeKind, deferred_values
+from moldau.streams.columnar.binary import Flags, are_null, are_true, single, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
-from moldau.streams.columnar.frames import drop_columns, frame_of, take_columns
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, take_columns
+from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.operators.operator import OperatorContext
-from moldau.streams.state.formats.metadata_format import metadata_columns, plain_values
+from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, plain_values
 
 logger = logging.getLogger("moldau.streams")
 
@@ -41,6 +42,7 @@ class RowChanges:
         self._removal = int(removal)
         self._context = context
         self.metadata_parts = stored_metadata(context.plan.step)  # what later steps read of timestamps and headers
+        self._is_json = context.plan.step.value.type not in (str, bytes)
         self._warnings = LogLimiter(logger)
         self._changes: list[Change] = []
 
@@ -58,15 +60,49 @@ class RowChanges:
     def emit(self, changes: Sequence[Change], decode: Callable[[list[Any]], list[Any]] = list) -> None:
         """Emit changes as one batch, without buffering them. `decode` converts a list of their rows to values."""
         if changes:
-            keys, times, olds, news, headers = zip(*changes, strict=True)
-            rows = olds + news
-            columns = [
-                pl.Series(KEY, keys, pl.Binary),
-                pl.Series(TIME, times, pl.Int64),
-                pl.Series(HEADERS, headers, pl.Binary),
-            ]
-            frame, at = self._records(columns, np.array([row is not None for row in rows]))
-            self._context.emit(frame, decode([rows[index] for index in at.tolist()]))
+            frame, rows = self._listed_records(changes)
+            self._context.emit(frame, decode(rows))
+
+    def emit_encoded(self, changes: Sequence[Change], encoded: EncodedRows) -> None:
+        """Do the same as `emit_stored` for a list of changes."""
+        if self.metadata_parts or 2 * len(changes) >= ROWS_MIN:
+            self.emit_stored(change_columns(changes), encoded)
+            return
+        plain = self._plain_row
+        changes = [
+            (key, time, plain(old), plain(new), headers) for key, time, old, new, headers in changes if old != new
+        ]
+        if changes:
+            frame, rows = self._listed_records(changes)
+            self._context.emit(frame, deferred_values(lambda: encoded.decode(rows), len(rows)))
+
+    def _plain_row(self, stored: bytes | None) -> bytes | None:
+        """Return a stored row without its metadata. A value of None is not a row."""
+        row = stored and plain_value(stored)
+        return None if row == b"null" and self._is_json else row
+
+    def _listed_records(self, changes: Sequence[Change]) -> tuple[pl.DataFrame, list[Any]]:
+        """Turn changes into records as `_records` does. Return the records and their rows."""
+        causes, kinds, rows = [], [], []
+        for change in changes:
+            _, _, old, new, _ = change
+            if old is not None:
+                causes.append(change)
+                kinds.append(self._removal if new is None else _UPDATE_BEFORE)
+                rows.append(old)
+            if new is not None:
+                causes.append(change)
+                kinds.append(_INSERT)
+                rows.append(new)
+        keys, times, headers = (list(map(itemgetter(at), causes)) for at in (0, 1, 4))
+        columns = [pl.Series(KEY, keys, pl.Binary)]
+        if times and times.count(times[0]) == len(times):
+            columns.append(constant_column(TIME, times[0], pl.Int64, len(times)))
+        else:
+            columns.append(pl.Series(TIME, times, pl.Int64))
+        if headers.count(None) < len(headers):
+            columns.append(pl.Series(HEADERS, headers, pl.Binary))
+        return frame_of([*columns, pl.Series(CHANGE, kinds, pl.Int8)]), rows
 
     def emit_stored(self, changes: pl.DataFrame, encoded: EncodedRows) -> None:
         """Emit changes that have the columns of `change_columns`. Later steps decode only the parts that they need.
@@ -77,8 +113,8 @@ class RowChanges:
             stored = pl.concat([piece[OLD], piece[NEW]])
             rows = plain_values(stored)
             is_present = ~are_null(rows) & ~np.tile(are_true(piece[OLD] == piece[NEW]), 2)
-            if self._context.plan.step.value.type not in (str, bytes):
-                is_present &= ~are_true(rows == binary([b"null"]))  # A value of None is not a row.
+            if self._is_json:
+                is_present &= ~are_true(rows == single(b"null"))  # A value of None is not a row.
             frame, at = self._records(drop_columns(piece, OLD, NEW).get_columns(), is_present)
             if self.metadata_parts and len(at):
                 is_same = are_true(rows[: piece.height] == rows[piece.height :])[at % piece.height]

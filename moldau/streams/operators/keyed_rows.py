@@ -20,7 +20,7 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges, change_columns
+from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
@@ -111,7 +111,7 @@ class KeyedRows(_ClaimedKeys):
                 changed.append((update.key, update.time, change.old, change.new, update.headers))
             if update.has_repeats or (change.is_shared and any(row is not None for row in update.claims.values())):
                 shared.append(update.key)
-        self._results.emit_stored(change_columns(changed), self._rows)
+        self._results.emit_encoded(changed, self._rows)
         if shared:
             self._report(shared)
         if self._node.is_windowed:

@@ -22,7 +22,7 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import RowChanges, change_columns
+from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 
@@ -70,7 +70,7 @@ class MaterializedRows(StoredTable):
                 if old != new:
                     changed.append((key, changes[-1][2], old, new, None))
         store.put_many(written, list(written.values()), _ROW)
-        self._results.emit_stored(change_columns(changed), self._rows)
+        self._results.emit_encoded(changed, self._rows)
         return progress.combined
 
     def _numbered(self) -> Iterator[tuple[bytes, list[_Change]]]:

@@ -21,7 +21,7 @@ from operator import add
 
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, spans_of
+from moldau.streams.columnar.binary import binary, single, spans_of, spans_of_list
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
@@ -110,14 +110,15 @@ class KeyedStore:
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         """Do the same as `get_many` for a binary column."""
         if isinstance(self._map, PackedMap) and self._is_plain and len(keys) >= COLUMN_MIN:
-            return self._map.get_column(binary([_VALUE + prefix]) + keys)
-        return spans_of(binary(self.get_many(keys.to_list(), prefix)))
+            return self._map.get_column(single(_VALUE + prefix) + keys)
+        values = self.get_many(keys.to_list(), prefix)
+        return spans_of_list(values) if len(values) < COLUMN_MIN else spans_of(binary(values))
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         """Do the same as `put_many` for a binary column."""
-        is_plain = self._is_plain and values.sizes.max(initial=0) < PIECE_BYTES
-        if isinstance(self._map, PackedMap) and is_plain and len(keys) >= COLUMN_MIN:
-            self._map.put_column(binary([_VALUE + prefix]) + keys, values)
+        is_bulk = self._is_plain and len(keys) >= COLUMN_MIN and values.sizes.max() < PIECE_BYTES
+        if isinstance(self._map, PackedMap) and is_bulk:
+            self._map.put_column(single(_VALUE + prefix) + keys, values)
         else:
             self.put_many(keys.to_list(), values.to_list(), prefix)
 

@@ -48,6 +48,7 @@ class PackedEntries:
         """Create the memory views for single keys, which are faster than the arrays. Call this after each resize."""
         self._entries_view = self.entries.view(np.uint8).data
         self._data_view = self._data.data
+        self._slots_view = self._slots.data
 
     @property
     def memory_bytes(self) -> int:
@@ -57,7 +58,7 @@ class PackedEntries:
         """Return the slot of a key and its latest entry. For an absent key, return a free slot and 0."""
         code, mask = hash(key) & _LOW, len(self._slots) - 1
         at = code & mask
-        while slot := self._slots.item(at):
+        while slot := self._slots_view[at]:
             if slot >> 31 == code:
                 begin, size, _, _ = _ONE_ENTRY.unpack_from(self._entries_view, (slot & _LOW) * _ENTRY_BYTES)
                 if self._data_view[begin : begin + size].tobytes() == key:
@@ -123,7 +124,7 @@ class PackedEntries:
         self._data_view[begin : self.size] = data
         size = -1 if value is None else len(value)
         _ONE_ENTRY.pack_into(self._entries_view, entry * _ENTRY_BYTES, begin, len(key), size, previous)
-        self._slots[place] = (hash(key) & _LOW) << 31 | entry
+        self._slots_view[place] = (hash(key) & _LOW) << 31 | entry
         self._last = None
         if value is None:
             self.garbage_bytes += _ENTRY_BYTES + len(key)
@@ -157,6 +158,8 @@ class PackedEntries:
             self._rebuild(self._slots[self._slots != 0], count)
         first, begin = self.count, self.size
         self.count, self.size = first + count, begin + size
+        if self.count <= len(self.entries) and self.size <= len(self._data):
+            return first, begin
         for array, used in (self.entries, self.count), (self._data, self.size):
             if used > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
                 array.resize(used + used // 32, refcheck=False)
@@ -175,6 +178,7 @@ class PackedEntries:
     def _rebuild(self, slots: Numbers, room: int) -> None:
         """Replace the slots, and leave room for `room` more keys."""
         self._slots, self._keys = np.zeros(1 << int((len(slots) + room + 1) / _LOAD_MAX).bit_length(), np.int64), 0
+        self._renew_views()
         for part in np.array_split(slots, 1 + len(slots) // _MOVED_ENTRIES):
             self._place(part, part >> 31 & len(self._slots) - 1)
 

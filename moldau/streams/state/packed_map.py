@@ -22,7 +22,7 @@ from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Changes, Entry, Frames
 from moldau.streams.state.packed_entries import PackedEntries
 
-COLUMN_MIN = 32  # Fewer keys than this are faster one by one.
+COLUMN_MIN = 128  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20

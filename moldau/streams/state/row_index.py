@@ -22,10 +22,12 @@ from moldau.streams.columnar.binary import Flags, binary, first_indexes, fixed_s
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, page_length, page_rows
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
 PAGE_BYTES, PAGE_ROWS = 1024, 2
 PAGES_MAX = 1 << 13  # how many pages are decoded at once
+FEW_ROWS = 192  # Fewer changes or keys than this are faster one by one.
 UNLIMITED = 1 << 62
 _BITS, _PARTS, _DEPTH_MAX = 3, 8, 10
 
@@ -70,7 +72,18 @@ class RowIndex:
 
         The index must not change during the iteration.
         """
+        if len(keys) < FEW_ROWS:
+            return self._rows_singly(keys)
         return self._rows(keys, np.arange(len(keys)), np.zeros(len(keys), np.int64), 0)
+
+    def _rows_singly(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
+        """Do the same as `rows`, but decode the first page of each key separately."""
+        pages = self._store.get_many(keys.to_list(), self._prefixes[0])
+        if found := [(at, row, count) for at, page in enumerate(pages) if page for row, count in page_rows(page)]:
+            owners, rows, counts = zip(*found, strict=True)
+            yield np.array(owners, np.int64), binary(rows), np.array(counts, np.int64)
+        if split := [at for at, page in enumerate(pages) if page == b""]:
+            yield from self._rows(keys, np.repeat(split, _PARTS), _parts(np.zeros(len(split), np.int64), 0), 1)
 
     def _rows(
         self, keys: pl.Series, at: Numbers, bits: Numbers, depth: int
@@ -100,11 +113,33 @@ class RowIndex:
 
     def apply(self, changes: Changes) -> Numbers:
         """Apply changes of distinct rows, and return each row's earlier count."""
+        if len(changes.counts) < FEW_ROWS:
+            return self._apply_singly(changes)
         before = np.zeros(len(changes.counts), np.int64)
         for start in range(0, len(before), PAGES_MAX):
             at = np.arange(start, min(start + PAGES_MAX, len(before)))
             before[at] = self._apply(changes.taken(at), None, 0)[0]
         return before
+
+    def _apply_singly(self, changes: Changes) -> Numbers:
+        """Do the same as `apply`, row by row. A change that splits a page or empties a part is left to `_apply`."""
+        counts, remaining = [], []
+        rows = zip(changes.keys.to_list(), changes.rows.to_list(), changes.counts.tolist(), strict=True)
+        for at, (key, row, added) in enumerate(rows):
+            depth, name = 0, self._prefixes[0] + key
+            while (stored := self._store.get(name)) == b"":
+                depth += 1
+                name = self._prefixes[depth] + key + (crc32(row) & (1 << _BITS * depth) - 1).to_bytes(4)
+            page, count = edited_page(stored or EMPTY_PAGE, row, added, self.most)
+            counts.append(count)
+            is_empty = page == EMPTY_PAGE
+            if (is_empty and depth) or (len(page) > PAGE_BYTES and page_length(page) > PAGE_ROWS):
+                remaining.append(at)
+            else:
+                self._store.put_or_delete(name, None if is_empty else page)
+        if remaining:
+            self._apply(changes.taken(np.array(remaining)), None, 0)
+        return np.array(counts, np.int64)
 
     def _apply(self, changes: Changes, hashes: Numbers | None, depth: int) -> tuple[Numbers, Flags]:
         """Apply changes to the pages of one depth and to the pages below them. `hashes` is None at depth 0.

@@ -25,11 +25,10 @@ from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import ResultFailed
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER, Multiset, RankingTally, create_tally
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.column_reader import read_column
+from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
 from moldau.streams.columnar.grouping import find_groups
 from moldau.streams.columnar.keys import canonical_column
-from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.engine.stream_time import UNKNOWN
@@ -98,8 +97,8 @@ class StoredGroups:
         self._window = None if what.group.window is None else what.group.fixed_window
         self._kinds = list(what.group.kinds.values())
         self._inexact = [(at, kind) for at, kind in enumerate(self._kinds) if not kind.is_exact]
-        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()]
-        self._by = self._by or [pl.col(GROUP_KEY).cast(pl.String)]
+        by = {f"\0by_{at}": expr for at, expr in enumerate(what.group.by.values())}
+        self._by = ColumnReader(by, what.of.schema)
         self._unused = Multiset(store, b"")  # passed to the aggregates that do not access their entries
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
         self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
@@ -126,7 +125,8 @@ class StoredGroups:
         firsts = take_rows(frame, groups.firsts)
         windows = map(time_key, firsts[WINDOW].to_list()) if WINDOW in by else repeat(time_key(0))
         ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY].to_list()))
-        cells = zip(*(canonical_column(read_column(firsts, expr)).to_list() for expr in self._by), strict=True)
+        columns = self._by(firsts) or [firsts[GROUP_KEY].cast(pl.String)]
+        cells = zip(*(canonical_column(column).to_list() for column in columns), strict=True)
         finals, times = np.full(firsts.height, UNKNOWN), frame[FINAL_AT]
         if times.null_count() < frame.height:
             times = times.fill_null(UNKNOWN) if times.null_count() else times

@@ -61,7 +61,7 @@ class ChangingJoin:
             keys = taken(changes.keys, numbered(changes.keys)[0])
             had_rows = own.has_rows(keys)
         before = own.apply(changes)
-        after = (before + changes.counts).clip(0, own.most)
+        after = np.minimum(np.maximum(before + changes.counts, 0), own.most)
         changes, presence = changes._replace(counts=after - before), np.sign(after) - np.sign(before)
         matches = self._match(side, changes, presence, condition)
         if side in self._single_sides:
@@ -130,6 +130,8 @@ class ChangingJoin:
 def summed(counts: Numbers, *columns: pl.Series) -> tuple[Numbers, Numbers]:
     """Add up the counts of equal rows. Return the first index and the sum of each row whose sum is not 0."""
     firsts, numbers = numbered(*columns)
+    if len(firsts) == np.count_nonzero(counts) == len(counts):
+        return firsts, counts.astype(np.int64)
     sums = np.zeros(len(firsts), np.int64)
     np.add.at(sums, numbers, counts)
     return firsts[sums != 0], sums[sums != 0]

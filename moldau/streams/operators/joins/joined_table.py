@@ -33,7 +33,7 @@ from moldau.streams.columnar.binary import (
     unpack_any,
 )
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import frame_of, take_rows
+from moldau.streams.columnar.frames import constant_column, frame_of, stacked, take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.dsl.join_results import LEFT
@@ -94,7 +94,7 @@ class JoinedTable(StoredTable):
         """Buffer changed left rows or matches, with their foreign keys."""
         rows, size = frame[VALUE], frame.height
         if not self._node.on:
-            keys = binary([b""]).new_from_index(0, size)
+            keys = constant_column("", b"", pl.Binary, size)
         elif sender.input == LEFT:
             keys = self._foreign_keys(frame)
         else:
@@ -102,7 +102,7 @@ class JoinedTable(StoredTable):
                 spans_of(rows), lambda text: msgspec.structs.astuple(msgspec.json.decode(text, type=Match))
             ).items
             keys, rows = (taken(items, np.arange(at, 2 * size, 2)) for at in (0, 1))
-        flags = pl.Series(_SIDE, np.full(size, sender.input)), pl.Series(_IS_NEW, signs(frame) > 0)
+        flags = constant_column(_SIDE, sender.input, pl.Int64, size), pl.Series(_IS_NEW, signs(frame) > 0)
         self._new.append(frame_of([frame[GROUP_KEY], rows.alias(VALUE), keys.alias(_FOREIGN_KEY), *flags]))
 
     def _foreign_keys(self, frame: pl.DataFrame) -> pl.Series:
@@ -123,7 +123,7 @@ class JoinedTable(StoredTable):
         """Apply the buffered changes of both sides, and emit the joined rows that changed."""
         new, self._new = self._new, []
         if new:
-            frame = pl.concat(new, rechunk=True)
+            frame = frame_of([column.rechunk() for column in stacked(new)])
             firsts, numbers = numbered(frame[GROUP_KEY])
             for start in range(0, len(firsts), BATCH_ROWS):
                 (at,) = ((numbers >= start) & (numbers < start + BATCH_ROWS)).nonzero()
@@ -193,5 +193,6 @@ def _are_equal(items: pl.Series, ours: Numbers, theirs: Numbers) -> Flags:
     """Compare the items at two arrays of indexes, where -1 stands for null."""
     is_equal: Flags = ours == theirs
     (at,) = (~is_equal & (ours >= 0) & (theirs >= 0)).nonzero()
-    is_equal[at] = (taken(items, ours[at]) == taken(items, theirs[at])).to_numpy()
+    if len(at):
+        is_equal[at] = (taken(items, ours[at]) == taken(items, theirs[at])).to_numpy()
     return is_equal

@@ -11,7 +11,7 @@ import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows, joined_values
-from moldau.streams.columnar.frames import drop_columns, frame_of, set_columns, take_columns
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, stacked, take_columns
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.values.schema import ValueType
@@ -36,7 +36,7 @@ def signs(frame: pl.DataFrame) -> Numbers:
 
 def change_frame(keys: pl.Series, kinds: Numbers, time: int) -> pl.DataFrame:
     """Return the frame for emitting records with these keys and `ChangeKind`s, all with the same timestamp."""
-    times = pl.Series(TIME, np.full(len(keys), time))
+    times = constant_column(TIME, time, pl.Int64, len(keys))
     return frame_of([keys.alias(KEY), times, pl.Series(CHANGE, kinds.astype(np.int8))])
 
 
@@ -107,7 +107,7 @@ class Results:
     def extend(self, results: Joined, time: int) -> None:
         """Buffer results that have the same timestamp."""
         columns = results.lefts.alias("left"), results.rights.alias("right"), results.keys.alias(KEY)
-        times = pl.Series(TIME, np.full(len(results.keys), time))
+        times = constant_column(TIME, time, pl.Int64, len(results.keys))
         self._frames.append(frame_of([*columns, times, pl.Series("count", results.counts)]))
         if sum(map(len, self._frames)) >= BATCH_ROWS:
             self.flush()
@@ -120,12 +120,12 @@ class Results:
             frames.append(drop_columns(frame, HEADERS) if frame[HEADERS].null_count() == frame.height else frame)
         if not frames:
             return
-        *columns, numbers = pl.concat(frames).get_columns()
+        *columns, numbers = stacked(frames).get_columns()
         firsts, counts = summed(numbers.to_numpy(), *columns)
         order = np.argsort(counts > 0, kind="stable")
         ends = np.abs(counts[order]).cumsum()
         for start in range(0, total := ends.max(initial=0), BATCH_ROWS):
             at = order[ends.searchsorted(np.arange(start, min(start + BATCH_ROWS, total)), "right")]
             lefts, rights, *rest = take_columns(columns, firsts[at])
-            kinds = np.where(counts[at] > 0, ChangeKind.INSERT, ChangeKind.RETRACT).astype(np.int8)
+            kinds = np.where(counts[at] > 0, int(ChangeKind.INSERT), int(ChangeKind.RETRACT)).astype(np.int8)
             self.output.emit(frame_of([*rest, pl.Series(CHANGE, kinds)]), lefts, rights)

@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW_HEADERS, ROW_TIME, row_metadata
+from moldau.streams.columnar.binary import single
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.row_metadata import EVERYTHING, HEADER, TIMESTAMP
 
@@ -54,7 +55,7 @@ def plain_value(stored: bytes) -> bytes:
 
 def plain_values(stored: pl.Series) -> pl.Series:
     """Return a column of stored values without their metadata prefixes."""
-    if not (stored >= pl.Series([_MARK])).any():
+    if not (stored >= single(_MARK)).any():
         return stored
     return pl.Series([value and plain_value(value) for value in stored.to_list()], dtype=pl.Binary)
 
