@@ -30,6 +30,7 @@ from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
 from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Ceiling, Figure, Rounds, table, write_results
+from bench.live.rows import live_rows
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.mirror import MirrorCatchUp
@@ -43,7 +44,6 @@ from bench.sides import ClientFailed, Side
 from bench.sql_dashboard import SqlDashboard
 from bench.sql_scan import SqlScan
 from bench.stream_index import stream_index_rows
-from bench.stream_latency import StreamsLatency
 from bench.stream_peers import stream_peer_rows
 from bench.stream_scaling import scaling_rows
 from bench.stream_start import StreamStart
@@ -143,7 +143,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *stream_peer_rows(),
         WordCount(),
         *view_rows(),
-        StreamsLatency(),
+        *live_rows(),
         *scaling_rows(),
         SqlScan(),
         SqlDashboard(),

@@ -16,6 +16,7 @@ class Question(NamedTuple):
 
     `figures` is a regular expression for the end of a figure's name. If it matches several figures of the row, all have
     to meet the target, and the page shows the worst. `target` bounds the ratio to the peer, and `limit` Moldau's value.
+    With `suffixes`, the question covers several rows, whose names begin with `row`.
     """
 
     text: str
@@ -24,10 +25,17 @@ class Question(NamedTuple):
     target: float | None = None
     limit: float | None = None
     in_readme: bool = False
+    suffixes: tuple[str, ...] = ("",)
+
+    @property
+    def rows(self) -> list[str]:
+        return [self.row + suffix for suffix in self.suffixes]
 
     def is_answered_by(self, row: str, figure_name: str) -> bool:
-        return row == self.row and re.search(f"({self.figures})$", figure_name) is not None
+        return row in self.rows and re.search(f"({self.figures})$", figure_name) is not None
 
+
+_LIVE_CASES = ("-count-1", "-count-12", "-count-48", "-join-1", "-join-12", "-join-48")
 
 QUESTIONS = (
     Question("Broker start to first record", "start", "acknowledged record", 0.25, in_readme=True),
@@ -52,7 +60,13 @@ QUESTIONS = (
     Question("A program's run for one record", "streams-start", "Python|SQL", 3.0),
     Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
     Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
-    Question("Input to committed count, p99", "streams-latency", "p99", 1.0),
+    Question("Live results, median delay", "live-pathway", "p50", 1.5, suffixes=_LIVE_CASES),
+    Question("Live results, p99 delay", "live-pathway", "p99", 2.0, suffixes=_LIVE_CASES),
+    Question("Live results, CPU", "live-pathway", "CPU", 2.0, suffixes=_LIVE_CASES),
+    Question("Live count, delay and CPU", "live-kafka-streams", "p50|CPU", 1.0),
+    Question("Live join with two processes", "live-two-processes", "p50", 4.0),
+    Question("PostgreSQL commit to view", "live-capture", "p50", 2.5),
+    Question("One of 100 views, delay and CPU", "live-100-views", "p50|CPU", 1.5),
     Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
     Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
@@ -63,7 +77,7 @@ QUESTIONS = (
     Question("Appending events, 32 writers", "events-append-32", "32 clients", 5.0, in_readme=True),
     Question("A projection of events", "projection-postgresql-event", "per event", 5.0),
 )
-MAIN_ROWS = frozenset(question.row for question in QUESTIONS)
+MAIN_ROWS = frozenset(row for question in QUESTIONS for row in question.rows)
 
 
 def empty_rounds(row: str, figure: Figure) -> Rounds:

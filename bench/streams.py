@@ -10,10 +10,8 @@ import io
 import json
 import subprocess
 import sys
-import time
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,7 +20,7 @@ import fastavro
 import polars as pl
 from confluent_kafka import TopicPartition
 
-from bench.applications import PATIENCE_S, ROOT, cpu_seconds, running, steady
+from bench.applications import PATIENCE_S, ROOT, running, steady
 from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
@@ -62,27 +60,23 @@ class CountProgram:
         self.records += count
         return range(self.records - count, self.records)
 
-    @contextmanager
-    def usage(self) -> Iterator[Usage]:
-        """What the program uses while the block runs."""
-        used, begun, cpu = Usage(), time.monotonic(), cpu_seconds(self.process.pid)
-        yield used
-        used.seconds, used.cpu_seconds = time.monotonic() - begun, cpu_seconds(self.process.pid) - cpu
 
+class StreamsCount:
+    """A windowed count with exactly-once semantics, in Moldau or in Kafka Streams."""
 
-class ViewCountRow(ABC):
-    """Keeps `bench.view_counts` and its twin for Kafka Streams running until `close`."""
-
+    name = "streams-count"
     own_brokers = True
-    arguments: Sequence[str] = ()
 
     def __init__(self) -> None:
         self._stack = ExitStack()
         self.programs: dict[str, CountProgram] = {}
+        what = "10 s windows counted over JSON, exactly once"
+        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, PEER)
+        self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", against=PEER)
 
-    @abstractmethod
-    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        """Write more records, and measure the side's program."""
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (self.rate, self.cpu)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         broker = self._stack.enter_context(MoldauBroker(side.broker.directory.with_name(f"for-{side.name}")))
@@ -93,7 +87,7 @@ class ViewCountRow(ABC):
             command, place = foreign.command("java-exactly-once/view-counts", broker.bootstrap, side.name, state)
         else:
             command, place = [sys.executable, "-m", "bench.view_counts", broker.bootstrap, side.name], ROOT
-        program = running([*command, *self.arguments], broker.directory / "program.log", place)
+        program = running(command, broker.directory / "program.log", place)
         self.programs[side.name] = CountProgram(broker.bootstrap, self._stack.enter_context(program))
         self.measure(side, scale, -1)
 
@@ -102,22 +96,6 @@ class ViewCountRow(ABC):
 
     def close(self) -> None:
         self._stack.close()
-
-
-class StreamsCount(ViewCountRow):
-    """A windowed count with exactly-once semantics, in Moldau or in Kafka Streams."""
-
-    name = "streams-count"
-
-    def __init__(self) -> None:
-        super().__init__()
-        what = "10 s windows counted over JSON, exactly once"
-        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, PEER)
-        self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", against=PEER)
-
-    @property
-    def figures(self) -> tuple[Figure, ...]:
-        return (self.rate, self.cpu)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         program = self.programs[side.name]

@@ -1,9 +1,9 @@
 """A stream program: page views by user, in windows of ten seconds. `bench/streams.py` runs it.
 
-    python -m bench.view_counts BOOTSTRAP APPLICATION [REGISTRY | --totals]
+    python -m bench.view_counts BOOTSTRAP APPLICATION [REGISTRY]
 
 `ViewCounts.java` of tests/interop/clients/java_exactly_once is the same for Kafka Streams. With the URL of
-a schema registry, it reads and writes Avro instead of JSON. With `--totals`, it counts without windows.
+a schema registry, it reads and writes Avro instead of JSON.
 """
 
 from __future__ import annotations
@@ -30,11 +30,5 @@ def program(bootstrap: str, name: str, registry: str = "") -> App:
     return app
 
 
-def totals(bootstrap: str, name: str) -> App:
-    app = App(name, bootstrap_servers=bootstrap)
-    app.stream("views", value=View, timestamp="at").group_by_key().aggregate("totals", n=count()).to("counts")
-    return app
-
-
 if __name__ == "__main__":
-    (totals(*sys.argv[1:3]) if "--totals" in sys.argv else program(*sys.argv[1:])).run(http="")
+    program(*sys.argv[1:]).run(http="")

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import groupby
 from pathlib import Path
 from statistics import quantiles
 from typing import NamedTuple
@@ -19,16 +20,18 @@ from confluent_kafka.admin import NewTopic
 from bench.applications import PATIENCE_S, ROOT, running
 from bench.live.case import CAPTURE, CAPTURE_ALONE, KAFKA_STREAMS, PATHWAY, Case
 from bench.live.delays import DelayTracker, result_row
-from bench.live.inputs import Write, database_writer, topic_writer
+from bench.live.inputs import TopicWriter, Write, database_writer
 from bench.live.workloads import Change, Workload, workload_of
 from bench.peers.installation import kafka_streams_command, pathway_command
 from bench.sides import ClientFailed, Usage
 from bench.views.running import cpu_seconds
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import CLOCK_TICKS
-from tests.support.wire.topic_admin import admin_client
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import admin_client, wait_until_served
 
 RECORDS_PER_S = 500
+_RECORDS_PER_WRITE = 6  # one write every 12 ms, which does not stay in step with commits every 100 ms
 _LEAD_IN_S = 0.3  # unmeasured input before each round, because the program has been idle
 _RESULT_TIMEOUT_S = 60.0
 _POLL_S = 0.1
@@ -56,8 +59,8 @@ class LiveRun:
         """Create all keys, and check all views. Only the live views are read afterwards."""
         quiet = self._partitions(self.workload.quiet_views)
         self.consumer.incremental_assign(self._partitions(self.workload.live_views) + quiet)
-        for change in self.workload.initial_changes():
-            self._send(change)
+        for _, changes in groupby(self.workload.initial_changes(), lambda change: change.table):
+            self._send(list(changes))
         self._await_results(PATIENCE_S)
         self.consumer.incremental_unassign(quiet)
 
@@ -87,15 +90,16 @@ class LiveRun:
 
     def _send_for(self, seconds: float) -> None:
         begun_s = time.monotonic()
-        for number in range(int(seconds * RECORDS_PER_S)):
+        for number in range(0, int(seconds * RECORDS_PER_S), _RECORDS_PER_WRITE):
             while (left_s := begun_s + number / RECORDS_PER_S - time.monotonic()) > 0:
                 self._receive(left_s + 0.001)  # librdkafka rounds down to milliseconds, and would not wait at all
-            self._send(self.workload.next_change())
+            self._send([self.workload.next_change() for _ in range(_RECORDS_PER_WRITE)])
             self._receive(0)
 
-    def _send(self, change: Change) -> None:
-        self.tracker.sent(change.results, time.monotonic())
-        self.write(change)
+    def _send(self, changes: Sequence[Change]) -> None:
+        for change in changes:
+            self.tracker.sent(change.results, time.monotonic())
+        self.write(changes)
 
     def _receive(self, timeout_s: float) -> None:
         """Wait for a result record, and pass all that have arrived to the tracker."""
@@ -163,7 +167,7 @@ def loaded_run(broker: MoldauBroker, case: Case, profile: str = "") -> Iterator[
         if case.job == CAPTURE:
             write = stack.enter_context(database_writer(bootstrap, case, directory))
         else:
-            write = topic_writer(bootstrap, case)
+            write = TopicWriter(stack.enter_context(Wire(broker.host, broker.port)), case)
         processes = []
         for number in range(0 if case.engine == CAPTURE_ALONE else case.processes):
             log = directory / f"process-{number}" / "program.log"
@@ -179,15 +183,16 @@ def loaded_run(broker: MoldauBroker, case: Case, profile: str = "") -> Iterator[
 
 
 def _create_topics(bootstrap: str, case: Case, workload: Workload) -> None:
-    policies = dict.fromkeys(workload.live_views + workload.quiet_views, "compact")
-    policies |= dict.fromkeys(workload.tables, "delete")
-    topics = [
-        NewTopic(case.topic(name), case.partitions, config={"cleanup.policy": policy})
-        for name, policy in policies.items()
-    ]
+    """Create the inputs and outputs. Generated input is not synced, because that would cost a sync for each record."""
+    configs = {view: {"cleanup.policy": "compact"} for view in workload.live_views + workload.quiet_views}
+    for table in workload.tables:
+        configs[table] = {} if case.job == CAPTURE else {"moldau.durability": "page-cache"}
+    topics = [NewTopic(case.topic(name), case.partitions, config=config) for name, config in configs.items()]
     admin = admin_client(bootstrap)
     for created in admin.create_topics(topics).values():
         created.result(PATIENCE_S)
+    for table in workload.tables:
+        wait_until_served(bootstrap, case.topic(table), case.partitions)
 
 
 def _command(bootstrap: str, case: Case, profile: str) -> list[str]:

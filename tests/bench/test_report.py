@@ -38,16 +38,17 @@ def test_the_page_shows_the_worst_figure_of_each_question():
     assert "| 8.00 (0%) | ≥ 7 |" in text
 
 
-def test_at_most_35_questions_each_have_a_row_that_measures_them():
+def test_at_most_38_questions_each_have_a_row_that_measures_them():
     figures = [(row.name, figure.name) for rows in rows_by_start().values() for row in rows for figure in row.figures]
-    assert len(set(questions.QUESTIONS)) == len(questions.QUESTIONS) <= 35
+    assert len(set(questions.QUESTIONS)) == len(questions.QUESTIONS) <= 38
     for question in questions.QUESTIONS:
-        assert any(question.is_answered_by(*figure) for figure in figures), question
+        assert {row for row, name in figures if question.is_answered_by(row, name)} == set(question.rows), question
 
 
 def test_every_question_has_a_stored_figure_and_all_come_from_one_commit():
     results = json.loads(report.RESULTS.read_text())
     assert tuple(report.answers(results)) == questions.QUESTIONS
+    assert {result["row"] for result in results} == questions.MAIN_ROWS
     assert len({result["commit"] for result in results}) == 1, "run python -m bench --save --outdated"
 
 

@@ -1,6 +1,6 @@
 // A Kafka Streams application with exactly-once processing: page views by user, in windows of ten seconds of their own time.
-// PROGRAM BOOTSTRAP APPLICATION STATE_DIRECTORY [--totals]; it reads JSON from "views" and writes to "counts". `bench/streams.py`
-// measures it beside a stream program of Moldau. With --totals it counts without windows. It ends on SIGTERM.
+// PROGRAM BOOTSTRAP APPLICATION STATE_DIRECTORY; it reads JSON from "views" and writes to "counts". `bench/streams.py`
+// measures it beside a stream program of Moldau. It ends on SIGTERM.
 
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -53,12 +53,10 @@ public final class ViewCounts {
         StreamsBuilder builder = new StreamsBuilder();
         var byUser = builder.stream("views", Consumed.with(Serdes.String(), views).withTimestampExtractor((record, time) -> ((View) record.value()).at))
             .groupByKey(Grouped.with(Serdes.String(), views));
-        var counts = arguments.length > 3
-            ? byUser.count().toStream().mapValues(count -> "{\"n\":" + count + "}")
-            : byUser.windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofSeconds(10)))
-                .count()
-                .toStream()
-                .map((window, count) -> KeyValue.pair(window.key(), window.window().start() + " " + count));
+        var counts = byUser.windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofSeconds(10)))
+            .count()
+            .toStream()
+            .map((window, count) -> KeyValue.pair(window.key(), window.window().start() + " " + count));
         counts.to("counts", Produced.with(Serdes.String(), Serdes.String()));
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
