@@ -35,7 +35,16 @@ from moldau.core.log.segments.preallocation import Preallocation
 from moldau.core.log.timestamp_lookup import TimestampAndOffset
 from moldau.core.log.validation import batch_validator, timestamp_validator
 from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite, WriteTarget, coalesce
-from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
+from moldau.core.protocol.batch import (
+    APPEND_TIME,
+    CRC_FROM,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    MAGIC,
+    NO_TIMESTAMP,
+    TRANSACTIONAL,
+)
 
 if TYPE_CHECKING:
     from moldau.core.log.remote.remote_log import RemoteLog
@@ -46,6 +55,9 @@ T = TypeVar("T")
 # type, transaction and control are not set.
 _PLAIN_MASK = 0x3F
 _PLAIN_LAST = 4
+# The same masks for a confirmed transaction and for the broker's own batches, which may set more bits.
+_TRANSACTIONAL_MASK = _PLAIN_MASK & ~TRANSACTIONAL
+_INTERNAL_MASK = _PLAIN_MASK & ~transactions.TRANSACTION_BITS
 
 LAST_WRITE_MAX = 64 * KIB  # a last write up to this size is kept in memory for followers
 _ONE_BATCH = 2  # buffers per batch: the rewritten head and the rest
@@ -373,6 +385,7 @@ class PartitionLog(LogReader):
         header = _unpack_header(batch)
         base, length, _, magic, crc, attributes, delta, _, max_timestamp, producer_id, epoch, sequence, count = header
         tail: Buffer = bytes(batch[CRC_FROM:])
+        mask = _INTERNAL_MASK if internal else _TRANSACTIONAL_MASK if transactional else _PLAIN_MASK
         if (
             crc != _crc32c(tail)
             or magic != MAGIC
@@ -380,7 +393,7 @@ class PartitionLog(LogReader):
             or delta != count - 1
             or count <= 0
             or base != 0
-            or attributes & _PLAIN_MASK > _PLAIN_LAST
+            or attributes & mask > _PLAIN_LAST
             or size > self._max_bytes
             or max_timestamp > self._time_limit
             or self._refusal is not None
@@ -393,7 +406,7 @@ class PartitionLog(LogReader):
         offset = self.end_offset
         if producer_id >= 0:
             if sequence < 0 and not internal:
-                return self._refuse(batch, internal=internal)
+                return self._refuse(batch, internal=internal, transactional=transactional)
             producers = self.producers
             if attributes & transactions.TRANSACTION_BITS or producers.unstable:
                 verdict = transactions.validate_and_apply(producers, self.segment_for, header, offset, tail)
@@ -609,10 +622,14 @@ class PartitionLog(LogReader):
         segment = self._active
         return segment.file is None and segment.size == 0
 
-    def _refuse(self, batch: Buffer, *, internal: bool) -> Refusal:
+    def _refuse(self, batch: Buffer, *, internal: bool, transactional: bool = False) -> Refusal:
         """Return the rejection that explains why `batch` is invalid."""
         verdict = batch_validator.validate_batch(
-            batch, self.config.max_message_bytes, self.config.segment_size, internal=internal
+            batch,
+            self.config.max_message_bytes,
+            self.config.segment_size,
+            internal=internal,
+            transactional=transactional,
         )
         return verdict if isinstance(verdict, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
 

@@ -55,7 +55,7 @@ class TransactionServer:
         self.replicas = ReplicaManager(1, LogManager([rig.directory]), lambda _image, _name: LOG)
         self.groups = GroupCoordinator(GroupConfig(), clock, lambda: "", self._soon)
         image = _since(IMAGE, self._starts)
-        writer = TxnMarkerWriter(self.replicas, self.groups, clock, lambda: image)
+        writer = TxnMarkerWriter(self.replicas, self.groups, clock, lambda: image, self._soon)
         ids = ProducerIdManager(self._allocate)
         self.transactions = TransactionCoordinator(TransactionConfig(), clock, self._soon, ids.next, writer.write)
         self.replicas.on_became_leader = self._led

@@ -199,15 +199,15 @@ class TransactionCoordinator:
 
         return self._after_markers(name, lambda: self._with_id(ask))
 
-    def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
-        """Return whether the partition is in the caller's ongoing transaction, and so has no marker yet."""
+    def is_open(self, name: str, caller: ProducerIdAndEpoch, *partitions: TopicPartition) -> bool:
+        """Return whether the partitions are in the caller's ongoing transaction, and so have no marker yet."""
         shard = self._runtime.look(self.partition_for(name))
         transaction = None if shard is None else shard.transactions.get(name)
         return (
             transaction is not None
             and transaction.state is TransactionState.ONGOING
             and caller == (transaction.producer_id, transaction.epoch)
-            and partition in transaction.partitions
+            and transaction.partitions.issuperset(partitions)
         )
 
     def describe(self, name: str) -> CoordinatorReply[TransactionMetadata]:

@@ -56,7 +56,7 @@ class TxnMarkerSender:
     `done` is called when all markers of a transaction are written. If it returns False, it is called again at the next
     tick.
 
-    `epoch_of` returns the current coordinator epoch for a transactional id. It is called for every write, because
+    `epoch_of` returns the current coordinator epoch for a transactional id. It is called for every attempt, because
     partitions reject markers with an old epoch, and the epoch can rise while markers are outstanding.
     """
 
@@ -85,8 +85,7 @@ class TxnMarkerSender:
         if before is not None:
             end.waiters = before.waiters
         self._ends[prepared.transactional_id] = end
-        for partition in sorted(prepared.partitions):
-            self._try(end, partition)
+        self._try(end, sorted(prepared.partitions))
         if not prepared.partitions:
             self._finish(end)
 
@@ -116,14 +115,14 @@ class TxnMarkerSender:
             if not end.unwritten:
                 self._finish(end)
             failed, end.failed = end.failed, []
-            for partition in failed:
-                self._try(end, partition)
+            self._try(end, failed)
 
-    def _try(self, end: _PendingMarkers, where: TopicPartition) -> None:
-        """Write a transaction's marker to one partition."""
+    def _try(self, end: _PendingMarkers, partitions: list[TopicPartition]) -> None:
+        """Write a transaction's marker to these partitions."""
         name, producer_id, epoch, commit, _, version = end.prepared
         marker = TxnMarker(producer_id, epoch, commit, self._epoch_of(name), version)
-        self._write(where, marker).then(partial(self._written, end, where))
+        for where in partitions:
+            self._write(where, marker).then(partial(self._written, end, where))
 
     def _written(self, end: _PendingMarkers, where: TopicPartition, error: ErrorCode) -> None:
         """Handle the result of one marker write, and complete the transaction after its last marker."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import lru_cache
 
 from moldau.core.base.errors import CorruptData, Refusal
 from moldau.core.base.files import Buffer, Files
@@ -31,6 +32,7 @@ TRANSACTION_BITS = TRANSACTIONAL | CONTROL  # of a batch's attributes
 logger = logging.getLogger(__name__)
 
 
+@lru_cache(maxsize=1)  # all partitions of a transaction get the same marker
 def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int, *, commit: bool) -> bytes:
     """Build the control batch that ends a producer's transaction. `producer` is the pair (id, epoch)."""
     key = (0).to_bytes(2, "big") + (COMMIT if commit else ABORT).to_bytes(2, "big")
@@ -55,21 +57,25 @@ def validate_and_apply(
     _, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     if attributes & CONTROL:
         segment = segment_for(CRC_FROM + len(tail))
-        return _admit_marker(producers, segment, (producer_id, epoch), EndTxnMarker(offset, timestamp), tail)
+        return _admit_marker(producers, segment, (producer_id, epoch), offset, timestamp, tail)
     decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
     return decide(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
 def _admit_marker(
-    producers: ProducerStateManager, segment: LogSegment, producer: tuple[int, int], marker: EndTxnMarker, tail: Buffer
+    producers: ProducerStateManager,
+    segment: LogSegment,
+    producer: tuple[int, int],
+    offset: int,
+    timestamp: int,
+    tail: Buffer,
 ) -> Refusal | None:
     """Validate and record a transaction marker, and index it if it is an abort. Return a Refusal or None."""
-    content = bytes(tail[HEADER_SIZE - CRC_FROM :])
-    kind = marker_type(content)
-    first = producers.admit_marker(*producer, marker._replace(coordinator_epoch=_coordinator_epoch(content)))
+    kind, coordinator_epoch = _read_marker(bytes(tail[HEADER_SIZE - CRC_FROM :]))
+    first = producers.admit_marker(*producer, EndTxnMarker(offset, timestamp, coordinator_epoch))
     if isinstance(first, Refusal):
         return first
-    _index_abort(producers, segment, (producer[0], first, marker.offset), kind)
+    _index_abort(producers, segment, (producer[0], first, offset), kind)
     return None
 
 
@@ -112,7 +118,7 @@ def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: 
     base_offset, _, _, _, _, _, delta, _, timestamp, producer_id, epoch, _, _ = header
     offset = base_offset + delta
     try:
-        kind, coordinator_epoch = marker_type(content), _coordinator_epoch(content)
+        kind, coordinator_epoch = _read_marker(bytes(content))
     except CorruptData as error:
         logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
         kind, coordinator_epoch = None, -1
@@ -128,6 +134,12 @@ def _index_abort(
     if kind == ABORT and first >= 0:
         oldest = producers.first_open()
         segment.aborted.append(AbortedTransaction(first, producer_id, offset, offset + 1 if oldest is None else oldest))
+
+
+@lru_cache(maxsize=1)  # all partitions of a transaction get the same marker
+def _read_marker(content: bytes) -> tuple[int | None, int]:
+    """Return the type and the coordinator epoch of a marker record. Raise CorruptData if it is damaged."""
+    return marker_type(content), _coordinator_epoch(content)
 
 
 def _coordinator_epoch(content: bytes) -> int:

@@ -75,7 +75,7 @@ def single_batch_size(batch: Buffer) -> Refusal | int:
         return _invalid(f"Only batches of format {MAGIC} are accepted, not {batch[_MAGIC_AT]}")
     if size < HEADER_SIZE:
         return Refusal(ErrorCode.CORRUPT_MESSAGE, f"A batch of {size} bytes does not hold its header")
-    following = _batch_size(batch, size)
+    following = 0 if size == len(batch) else _batch_size(batch, size)
     if isinstance(following, Refusal):
         return following
     if following:

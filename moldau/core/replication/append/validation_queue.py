@@ -32,6 +32,9 @@ log = logging.getLogger("moldau.replication")
 SMALL_BYTES = 4 * KIB
 SMALL_UNPACKED = 8 * KIB
 SMALL_COUNT = 32
+# The limits are higher in a transaction. A batch that comes back from another process misses the sync of its request's
+# other batches, and the commit then waits for one more sync.
+TRANSACTIONAL_FACTOR = 4
 
 QUEUE_FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
 
@@ -122,7 +125,8 @@ class ValidationQueue:
         free = not self._queue
         if free and rules is None:
             return bytes(batch[:size])
-        outcome = self._validate_inline(batch, size) if free or prefetch is not None else None
+        factor = TRANSACTIONAL_FACTOR if transactional else 1
+        outcome = self._validate_inline(batch, size, factor) if free or prefetch is not None else None
         if free and outcome is not None and (prefetch is None or isinstance(outcome, Refusal)):
             return outcome
         held = _QueuedBatch(size, then, deadline_ms, prefetch, outcome)
@@ -142,15 +146,15 @@ class ValidationQueue:
             gates.recoder.submit(job, lambda outcome: self._on_outcome(held, outcome))
         return None
 
-    def _validate_inline(self, batch: Buffer, size: int) -> ValidationResult | None:
+    def _validate_inline(self, batch: Buffer, size: int, factor: int) -> ValidationResult | None:
         """Validate a small batch on the loop and return the result. Return None if it must be validated elsewhere."""
         rules = self.rules
-        if rules is None or not _is_small(rules, batch, size):
+        if rules is None or not _is_small(rules, batch, size, factor):
             return None
         now_ms = self._gates.clock.wall_ms()
         try:
             return record_validator.validate_records(
-                rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED
+                rules, batch[:size], now_ms, self._report_directory, factor * SMALL_UNPACKED
             )
         except DecompressedSizeExceeded:
             return None  # the batch is too large once decompressed
@@ -205,6 +209,8 @@ class ValidationQueue:
             log.exception("appending a queued batch to %s failed", self._report_directory)
 
 
-def _is_small(rules: RecordRules, batch: Buffer, size: int) -> bool:
-    """Return whether a batch is cheap enough to validate on the loop."""
-    return size <= SMALL_BYTES and rules.level is None and HEADER.unpack_from(batch)[12] <= SMALL_COUNT
+def _is_small(rules: RecordRules, batch: Buffer, size: int, factor: int) -> bool:
+    """Return whether a batch is cheap enough to validate on the loop. `factor` multiplies the limits."""
+    return (
+        size <= factor * SMALL_BYTES and rules.level is None and HEADER.unpack_from(batch)[12] <= factor * SMALL_COUNT
+    )

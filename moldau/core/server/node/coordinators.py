@@ -36,7 +36,9 @@ class Coordinators:
             env.configs.groups, env.clock, lambda: str(uuid.UUID(bytes=random_uuid(env.random(16)))), env.loop.call_soon
         )
         self.producer_ids = ProducerIdManager(controller.allocate_producer_ids)
-        self.marker_writer = TxnMarkerWriter(replicas, self.groups, env.clock, lambda: controller.image)
+        self.marker_writer = TxnMarkerWriter(
+            replicas, self.groups, env.clock, lambda: controller.image, env.loop.call_soon
+        )
         self.transactions = TransactionCoordinator(
             env.configs.transactions, env.clock, env.loop.call_soon, self.producer_ids.next, self.marker_writer.write
         )

@@ -70,13 +70,13 @@ class AddPartitionsToTxnManager:
             return self.own.verify(name, caller, partitions)
         return self._ask(broker, name, caller, partitions, verify=True)
 
-    def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
-        """Return whether the transaction is still open.
+    def is_open(self, name: str, caller: ProducerIdAndEpoch, *partitions: TopicPartition) -> bool:
+        """Return whether the transaction is still open and has these partitions.
 
         If the coordinator is on another broker, it is not asked, and the result is True. Callers must therefore also
         call `ended_since`, which checks the partition's own state.
         """
-        return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, partition)
+        return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, *partitions)
 
     def _remote_coordinator(self, name: str) -> int | None:
         """Return the id of the other broker that coordinates a transactional id.

@@ -6,6 +6,7 @@ One request per broker is in flight at a time; markers that arrive meanwhile are
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
@@ -45,27 +46,35 @@ class _RemoteMarker(NamedTuple):
 class TxnMarkerWriter:
     """Writes commit and abort markers to partitions on any broker. `image` returns the committed metadata."""
 
-    __slots__ = ("_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
+    __slots__ = ("_call_soon", "_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
 
     def __init__(
-        self, replicas: ReplicaManager, groups: GroupCoordinator, clock: Clock, image: Callable[[], MetadataImage]
+        self,
+        replicas: ReplicaManager,
+        groups: GroupCoordinator,
+        clock: Clock,
+        image: Callable[[], MetadataImage],
+        call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
         self._replicas = replicas
         self._image = image
         self._groups = groups
         self._clock = clock
+        self._call_soon = call_soon
         self._waiting: dict[int, list[_RemoteMarker]] = {}  # by destination broker
         self._sending: set[int] = set()
 
     def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         """Write a marker to a partition on any broker. The result is NONE once the marker is committed."""
         image = self._image()
-        partition = image.partition(*where)
-        if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
+        partition = None if self._replicas.peers is None else image.partition(*where)
+        if partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
             return self.write_local(where, marker)
         sent = _RemoteMarker(where, image.topics_by_name[where[0]].id, marker, Pending())
-        self._waiting.setdefault(partition.leader, []).append(sent)
-        self._send(partition.leader)
+        waiting = self._waiting.setdefault(partition.leader, [])
+        waiting.append(sent)
+        if len(waiting) == 1:  # send later, so that the transaction's other markers share the request and its sync
+            self._call_soon(partial(self._send, partition.leader))
         return sent.written
 
     def _send(self, broker: int) -> None:

@@ -16,7 +16,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
-from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch
+from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch, TopicPartition
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerTxnState
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_SEQUENCE, PRODUCER_EPOCH, PRODUCER_ID
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, TRANSACTIONAL
@@ -132,34 +132,41 @@ class TransactionalAppend:
         coordinator = self._admissions.coordinator
         for caller, held in gathered.items():
             partitions = frozenset((batch.partition.topic, batch.partition.index) for batch in held)
-            answered = partial(self._answered, caller, held)
+            answered = partial(self._answered, caller, partitions, held)
             if self._version >= ADDS_SINCE:
                 when_complete(coordinator.add(self._name, caller, partitions, TV2), answered)
             else:
                 when_complete(coordinator.verify(self._name, caller, partitions), answered)
 
     def _answered(
-        self, caller: ProducerIdAndEpoch, held: list[_HeldBatch], answer: ErrorCode | PartitionErrors
+        self,
+        caller: ProducerIdAndEpoch,
+        partitions: frozenset[TopicPartition],
+        held: list[_HeldBatch],
+        answer: ErrorCode | PartitionErrors,
     ) -> None:
         """Append or reject each held batch according to the coordinator's response, and report the outcome."""
+        all_open = self._admissions.coordinator.is_open(self._name, caller, *partitions)
         for batch in held:
             partition, records = batch.partition, batch.records
             self._admissions.release(partition, caller.producer_id)
-            outcome = self._outcome(caller, batch, answer)
+            outcome = self._outcome(caller, batch, answer, all_open=all_open)
             if isinstance(outcome, Refusal) and partition.refused is not None:
                 topic, producers = self._key_of(partition), partition.log.producers
                 partition.refused.note(topic, partition.index, records, outcome.code, producers)
             batch.then(outcome, records)
 
     def _outcome(
-        self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors
+        self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors, *, all_open: bool
     ) -> AppendOutcome:
         """Append a held batch if the coordinator accepted it and it is still valid, or return the error."""
         partition, records, _, known = held
         producers, refused = partition.log.producers, partition.refused
         where = partition.topic, partition.index
         error = answer if isinstance(answer, ErrorCode) else answer[where]
-        if error is ErrorCode.NONE and not self._admissions.coordinator.is_open(self._name, caller, where):
+        if error is ErrorCode.NONE and not (
+            all_open or self._admissions.coordinator.is_open(self._name, caller, where)
+        ):
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction ended while this batch waited
         elif self._version < ADDS_SINCE and ended_since(producers, caller, known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS

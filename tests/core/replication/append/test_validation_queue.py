@@ -84,6 +84,13 @@ def test_a_batch_that_is_expensive_to_check_goes_to_the_pool() -> None:
     assert slow.take(1) is None
 
 
+def test_a_transaction_has_higher_limits_for_inline_validation() -> None:
+    case = Case(RecordRules(keyed=True))
+    medium, large = (build_batch([Record(n, NOW, b"k", bytes(100)) for n in range(count)]) for count in (100, 200))
+    assert case.gate.take(medium, case._note, 1000, transactional=True) == medium
+    assert case.gate.take(large, case._note, 1000, transactional=True) is None
+
+
 def test_later_batches_wait_for_earlier_ones() -> None:
     case = Case()
     assert [case.take(number, large=number % 2 == 0) for number in range(5)] == [None] * 5

@@ -96,11 +96,11 @@ class Brokers:
 
     node_id = 1
 
-    def __init__(self) -> None:
+    def __init__(self, call_soon: Callable[[Callable[[], None]], object] = lambda call: call()) -> None:
         self.sent: list[tuple[int, WriteTxnMarkersRequest, Callable[[Any], None]]] = []
         partitions = tuple(PartitionImage(leader, 0, 0, (1, 2), (1, 2)) for leader in (2, 2, 1, -1))
         image = MetadataImage(topics_by_name={"orders": TopicImage("orders", bytes(16), partitions)})
-        self.writer = TxnMarkerWriter(cast(Any, self), cast(Any, None), ManualClock(), lambda: image)
+        self.writer = TxnMarkerWriter(cast(Any, self), cast(Any, None), ManualClock(), lambda: image, call_soon)
 
     @property
     def peers(self) -> Brokers:
@@ -127,6 +127,16 @@ def test_markers_for_partitions_of_another_broker_are_sent_there_one_request_at_
     assert [marker.topics[0].partition_indexes for marker in request.markers] == [[1], [0]]
     then(RequestFailure.LOST)
     assert [each.value for each in written[1:]] == [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 2, "they are tried again"
+
+
+def test_the_markers_of_one_loop_iteration_share_a_request() -> None:
+    scheduled: list[Callable[[], None]] = []
+    brokers = Brokers(scheduled.append)
+    for index in (0, 1):
+        brokers.writer.write(("orders", index), MARKER)
+    (send,) = scheduled
+    send()
+    assert [len(request.markers) for _, request, _ in brokers.sent] == [2]
 
 
 def test_a_broker_that_does_not_know_its_partition_yet_is_asked_again() -> None:
