@@ -29,6 +29,7 @@ from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from tests.streams.brokers import small_broker
 from tests.support import peer
 from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.share_cluster import move_leader
 from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
@@ -209,20 +210,19 @@ def test_a_rejected_batch_fails_the_transaction(program: Program) -> None:
 
 @pytest.mark.prove
 def test_direct_writes_continue_while_leaders_and_coordinators_move(tmp_path: Path, requests: list[Any]) -> None:
-    with Cluster(tmp_path, {"default.replication.factor": "3"}) as cluster:
-        connection = Connection.build(cluster.bootstrap, "", overrides={"transaction.timeout.ms": "30000"})
+    with Cluster(tmp_path, {"transaction.state.log.num.partitions": "1"}) as cluster:
+        connection = Connection.build(cluster.bootstrap, "")
         admin = connection.admin()
         admin.create_topics([NewTopic("moving", PARTITIONS, 3)])["moving"].result()
         cluster.wait_in_sync("moving")
         with closing(Program(connection, "moving")) as program:
             program.commit(b"first")
-            for node in list(cluster.running.values()):
-                node.stop()
+            for node_id in cluster.running:
+                for topic in ("moving", "__transaction_state"):
+                    move_leader(cluster, topic, node_id)
                 requests.clear()
                 program.commit(b"moved")
                 assert requests
-                node.start()
-                cluster.wait_in_sync("moving")
             assert program.values() == [b"first", b"moved", b"moved", b"moved"]
 
 
