@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.model import LATEST
+from moldau.client.model import LATEST, PartitionKey
 from tests.interop.conftest import NewTopic
 from tests.support.brokers.process import BrokerProcess
 
@@ -40,3 +42,35 @@ def test_committed_records_come_once_and_in_order(broker: BrokerProcess, new_top
             for part in reader.read(5.0):
                 found[part.partition] += [record.value or b"" for record in part.records()]
     assert found == expected
+
+
+@pytest.mark.external
+def test_current_reads_follow_a_transaction_beside_a_quiet_partition(
+    broker: BrokerProcess, new_topic: NewTopic
+) -> None:
+    topic = new_topic(partitions=2)
+    busy, quiet = (topic, 0), (topic, 1)
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
+    producer.list_topics(topic)
+    producer.init_transactions()
+    found: list[bytes | None] = []
+    with BulkReader(Connection.build(broker.bootstrap, "")) as reader:
+
+        def read_until_empty(key: PartitionKey) -> None:
+            since_ms = time.time_ns() // 1_000_000
+            while reader.empty_at_ms.get(key, 0) <= since_ms:
+                found.extend(record.value for part in reader.read_current(0.01) for record in part.records())
+
+        reader.seek({busy: 0, quiet: 0})
+        read_until_empty(busy)
+        producer.begin_transaction()
+        producer.produce(topic, b"a", partition=0)
+        producer.flush()
+        read_until_empty(quiet)
+        assert (found, set(reader.empty_at_ms), reader.drained()) == ([], {quiet}, {busy, quiet})
+        producer.commit_transaction()
+        read_until_empty(busy)
+        reader.forget([quiet])
+        reader.seek({busy: 0})
+        read_until_empty(busy)
+    assert found == [b"a", b"a"]
