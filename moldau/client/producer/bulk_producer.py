@@ -22,7 +22,7 @@ from moldau.client.net.authentication import CONNECTION_SETTINGS, can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
-from moldau.client.producer.open_batch import OpenBatch, OutgoingRecord, encode_headers
+from moldau.client.producer.open_batch import BATCH_BYTES, OpenBatch, OutgoingRecord, encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.client.producer.transaction_steps import NOT_APPLIED, Step, TransactionSteps, add_partitions_error
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -142,8 +142,17 @@ class BulkProducer:
         `upcoming` are partitions that will get records before the commit. Adding them now saves a request.
         """
         self._add_partitions([*self._batches, *upcoming])
-        for place in list(self._batches):
-            self._send(place)
+        # Small batches share a request, and so the broker's sync.
+        together: list[PartitionKey] = []
+        size = 0
+        for place, batch in list(self._batches.items()):
+            if size + batch.size > BATCH_BYTES:
+                self._send(*together)
+                together = []
+                size = 0
+            together.append(place)
+            size += batch.size
+        self._send(*together)
         for address in self._sent:
             self._await_responses(address, 0)
         return {place: offset + self._last_counts[place] for place, offset in self._last_offsets.items()}
@@ -187,17 +196,31 @@ class BulkProducer:
         if batch.is_full:
             self._send(place)
 
-    def _send(self, place: PartitionKey) -> None:
-        """Send a partition's open batch to its leader. Wait for responses only if too many requests are in flight."""
-        self._add_partitions([place])
+    def _send(self, *places: PartitionKey) -> None:
+        """Send open batches in one request per leader. Wait for responses only if too many requests are in flight."""
+        self._add_partitions(places)
+        by_leader: defaultdict[Address, dict[str, list[PartitionProduceData]]] = defaultdict(dict)
+        for place in places:
+            topic, partition = place
+            leader = self._leaders.of(place)
+            if leader is None:
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
+            by_leader[leader.address].setdefault(topic, []).append(PartitionProduceData(partition, self._pack(place)))
+        for address, batches in by_leader.items():
+            topics = [TopicProduceData(topic, partition_data=data) for topic, data in batches.items()]
+            request, _, version = self._steps.produce_topics(topics, int(self._connection.timeout_s * 1000))
+            self._await_responses(address, IN_FLIGHT - 1)
+            awaited = self._leaders.link(address).send(request, version)
+            self._sent.setdefault(address, deque()).append(awaited)
+            self._used_s = time.monotonic()
+
+    def _pack(self, place: PartitionKey) -> bytes:
+        """Remove a partition's open batch, and encode it with the next sequence number."""
         batch = self._batches.pop(place)
-        leader = self._leaders.of(place)
-        if leader is None:
-            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{place[0]}-{place[1]} has no leader")
         sequence = self._steps.sequence(place)
         self._steps.advance(place, sequence, batch.count)
         self._last_counts[place] = batch.count
-        packed = pack_batch(
+        return pack_batch(
             b"".join(batch.parts),
             count=batch.count,
             timestamp=batch.timestamp,
@@ -206,12 +229,6 @@ class BulkProducer:
             producer=ProducerSequence(self._steps.producer_id, self._steps.epoch, sequence),
             transactional=True,
         )
-        topic = TopicProduceData(place[0], partition_data=[PartitionProduceData(place[1], packed)])
-        request, _, version = self._steps.produce(topic, int(self._connection.timeout_s * 1000))
-        self._await_responses(leader.address, IN_FLIGHT - 1)
-        awaited = self._leaders.link(leader.address).send(request, version)
-        self._sent.setdefault(leader.address, deque()).append(awaited)
-        self._used_s = time.monotonic()
 
     def _await_responses(self, address: Address, most: int) -> None:
         """Wait for a broker's responses. `most` is the number of requests that may remain in flight."""
