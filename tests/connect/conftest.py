@@ -12,6 +12,7 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.core.base.errors import KafkaError
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
@@ -51,7 +52,7 @@ def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]
 
 def delete_topics(cluster: Admin) -> None:
     for topic in cluster.topics():
-        if not topic.name.startswith("__"):
+        if not topic.name.startswith("__") or topic.name.startswith(CUT_TOPIC_PREFIX):
             cluster.delete_topic(topic.name)
 
 

@@ -50,6 +50,9 @@ class CaptureSource(SourceConnector):
     # The KIND in the settings `KIND.include.list` and `KIND.exclude.list` that select schemas or databases.
     namespace_kind: ClassVar[str] = "schema"
 
+    # A source offset has one of these fields while a transaction or a blocking snapshot is only partly written.
+    unfinished_fields: ClassVar[Sequence[str]] = ()
+
     # Maps setting names of older Debezium versions to their current names. The current name wins if both are given.
     renamed: ClassVar[Mapping[str, str]] = {
         "database.server.name": "topic.prefix",
@@ -251,6 +254,12 @@ class CaptureSource(SourceConnector):
     sends_types_header = Setting(
         "moldau.types.header", bool, True, doc="Whether headers carry the types and values that a format cannot hold."
     )
+    writes_cuts = Setting(
+        "moldau.cuts.enabled",
+        bool,
+        True,
+        doc="Whether the offsets between transactions are written to `__moldau-cuts.PREFIX.NAME`, for views.",
+    )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Parse the capture connector's settings, and report their problems together in one BadSettings."""
@@ -359,6 +368,10 @@ class CaptureSource(SourceConnector):
     def starts_anew_after_stop(self) -> bool:
         """Whether the snapshot mode lets the connector recover from a stored fatal error with a new snapshot."""
         return self.snapshot_mode in ("when_needed", "always")
+
+    def is_between_transactions(self, position: Position | None) -> bool:
+        """Return whether the records up to a source offset are whole transactions. A snapshot counts as one."""
+        return position is None or not any(field in position for field in self.unfinished_fields)
 
     def rewound_position(self, position: Position) -> Position:
         """Return the source offset with a flag that requests a new snapshot.

@@ -16,6 +16,7 @@ from typing import Any
 
 from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
+from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
@@ -182,7 +183,12 @@ class SinkSettings(_CommonSettings):
         if self.pattern is None:
             return lambda topic: topic in self.topics
         pattern = compile_pattern("topics.regex", self.pattern, DEFAULT_TIMEOUT_MS)
-        return lambda topic: topic not in (*INTERNAL_TOPICS, self.dead_letters) and bool(pattern.fullmatch(topic))
+
+        def matches(topic: str) -> bool:
+            is_internal = topic in (*INTERNAL_TOPICS, self.dead_letters) or topic.startswith(CUT_TOPIC_PREFIX)
+            return not is_internal and bool(pattern.fullmatch(topic))
+
+        return matches
 
 
 @dataclass(frozen=True)

@@ -109,6 +109,7 @@ class WorkerTask:
         self._unreadable_since_s: dict[str, float] = {}
         self.unreadable_inputs: Sequence[str] = ()  # a message for each input that a source cannot read
         self.differences = ""  # describes known differences between a sink's target and its source
+        self.cuts_problem = ""  # why a capture connector writes no cuts; it does not affect the task's health
         self.records = 0  # the number of records stored in topics or in the target
         self.skipped = 0  # the number of records skipped because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # the errors of skipped records

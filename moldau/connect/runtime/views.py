@@ -96,7 +96,7 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
         problems = [task.connector.wait_reason]
     held = [failure.reported for failure in reversed(task.held.failures.values())][:RECENT_MAX]
-    lasting = [PipelineError(printable(text)) for text in problems]
+    lasting = [PipelineError(printable(text)) for text in (*problems, task.cuts_problem) if text]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
         for error in filter(None, [task.fatal_error, task.stall, *held, *lasting, *reversed(task.recent_errors.copy())])

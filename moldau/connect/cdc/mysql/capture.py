@@ -324,8 +324,12 @@ class Capture:
         wait_s = 0.0 if self._records else deadline_s - began_s
         if self._incremental.is_running and self._snapshot is None:
             wait_s = min(wait_s, _CHUNK_WAIT_S)
+        is_partly_sent = bool(stream.place.event)
         while len(stream.records) < most and stream.size < BATCH_BYTES and not stream.has_ended and stream.step(wait_s):
             wait_s = 0.0
+            if is_partly_sent and stream.is_between_transactions:
+                self._offset_due_s = 0.0  # views wait for this offset, even if no record is left
+                break
             # Prefer to end the batch between transactions, because incremental snapshot rows can be sent only there.
             if time.monotonic() - began_s > _BUSY_S * (1 if stream.is_between_transactions else 10):
                 break

@@ -15,6 +15,7 @@ class MySqlSource(BinlogSettings):
     """Debezium's MySqlConnector: a snapshot of the tables, then their changes from the binlog."""
 
     connector_name = "mysql"
+    unfinished_fields = ("event", "moldau_snapshot")
     _capture: Capture | None = None
 
     @property

@@ -220,7 +220,9 @@ class Capture:
             now = time.monotonic()
             self._has_ended = settings.once and self._is_at_end()
             must_return = bool(records) or self._has_ended or (settings.once and now >= deadline)
-            if must_return or now >= self._quiet_commit_due_s:
+            # The end of a transaction may arrive without a record, and views wait for it.
+            awaits_end = not self._decoder.place.commit and not settings.is_between_transactions(self._returned)
+            if must_return or awaits_end or now >= self._quiet_commit_due_s:
                 position = self._position()
                 if must_return or position != self._returned:
                     self._returned, self._quiet_commit_due_s = position, now + _QUIET_COMMIT_S

@@ -23,6 +23,7 @@ BEGIN, COMMIT, ORIGIN, RELATION, INSERT, UPDATE, DELETE, TRUNCATE, MESSAGE = b"B
 NEW_ROW, OLD_KEY = b"NK"
 KIND_AT = 25
 TUPLE_KIND_AT = 30  # the offset of the first tuple in an insert, update or delete
+_BEGIN_BYTES = 46
 
 EPOCH_US = 946_684_800_000_000  # PostgreSQL counts from the year 2000
 UNCHANGED: Any = object()
@@ -138,3 +139,13 @@ def parse_lsn(text: str) -> int:
 
 def format_lsn(lsn: int) -> str:
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"
+
+
+def batch_end(messages: list[bytes]) -> int:
+    """Return how many messages to decode as one batch, so that the batch ends between transactions if it can."""
+    if _BEGIN_BYTES in map(len, messages):  # this fast test spares the batches of a large transaction the loop
+        for index in range(len(messages) - 1, 0, -1):
+            data = messages[index]
+            if data[0] == DATA and data[KIND_AT] in (BEGIN, COMMIT):
+                return index if data[KIND_AT] == BEGIN else len(messages)
+    return len(messages)

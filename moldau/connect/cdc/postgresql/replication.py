@@ -10,7 +10,7 @@ from psycopg import pq, sql
 
 from moldau.connect.cdc.postgresql.advice import changes_lost
 from moldau.connect.cdc.postgresql.connections import Connection, wait_readable
-from moldau.connect.cdc.postgresql.pgoutput import format_lsn, status_update
+from moldau.connect.cdc.postgresql.pgoutput import batch_end, format_lsn, status_update
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.connector import StoredStop
 from moldau.core.base.errors import ConfigError
@@ -34,6 +34,7 @@ class ReplicationStream:
         self._settings = settings
         self._lock = threading.Lock()
         self._lacks_publication = False
+        self._unfinished: list[bytes] = []  # the start of a transaction, which is kept for the next batch
         connection.add_notice_handler(self._notice)
         self.confirmed = 0  # the server may discard its log before this LSN
         names = sql.Identifier(settings.publication).as_string(connection).replace("'", "''")
@@ -62,7 +63,8 @@ class ReplicationStream:
         ConnectionError or psycopg.Error if the stream has ended.
         """
         try:
-            messages = self._receive(most, wait_s)
+            kept = self._unfinished
+            messages = kept + self._receive(most - len(kept), 0.0 if kept else wait_s)
         except psycopg.errors.UndefinedObject as error:
             if not self._names_publication(error.diag):
                 raise
@@ -70,7 +72,9 @@ class ReplicationStream:
         if self._lacks_publication:
             why = f"publication {self._settings.publication} did not exist when some changes were made"
             raise StoredStop(changes_lost(self._settings, why))
-        return messages
+        end = batch_end(messages)
+        self._unfinished = messages[end:]
+        return messages[:end]
 
     def _notice(self, notice: psycopg.errors.Diagnostic) -> None:
         """Detect the warning that the publication is missing.

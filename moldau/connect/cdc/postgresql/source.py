@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 class PostgresSource(PostgresSettings):
     """Captures the changes of a PostgreSQL database, with Debezium's settings and records."""
 
+    unfinished_fields = ("moldau_commit", "moldau_snapshot")
     _capture: Capture | None = None
 
     def start(self, positions: Positions) -> None:

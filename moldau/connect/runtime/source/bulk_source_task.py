@@ -21,6 +21,7 @@ from moldau.client.producer.bulk_producer import BulkProducer, supports_settings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.source.cuts import CutTracker
 from moldau.connect.runtime.source.source_task import TRANSACTION_TIMEOUT_MS, SourceTask
 from moldau.connect.runtime.source.topic_size_limit import TopicSizeLimit
 from moldau.connect.runtime.tasks import WorkerTask
@@ -137,6 +138,12 @@ class BulkSourceTask(SourceTask):
                 self._bulk.delete(topic, key)
             else:
                 self._bulk.append(topic, key, [value])
+
+    def _send_cut(self, cuts: CutTracker) -> None:
+        with self._producing():
+            acknowledged = self._bulk.flush(upcoming=[(cuts.topic, 0)])
+            cut = cuts.next_cut(acknowledged, is_whole=self._is_whole)
+            self._bulk.append_records(cuts.topic, [SourceRecord(cuts.topic, cut, partition=0)])
 
     def _store(self) -> None:
         with self._producing():

@@ -7,6 +7,8 @@ same name and `node`, the worker that started last fences the other.
 
 With exactly.once.source.support=disabled there are no transactions. The task then waits until its records are
 acknowledged, and writes their offsets afterwards.
+
+A capture connector prefers to commit between database transactions, and each of its commits includes a cut.
 """
 
 from __future__ import annotations
@@ -26,9 +28,11 @@ from msgspec import structs
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.cuts.format import cut_topic
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
 from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.net.tls_renewal import TlsWatch
+from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.connector import SourceConnector, StoredStop
 from moldau.connect.destinations import Destinations
 from moldau.connect.records import Partition, Position, Positions, SameKeyRecords, SourceBatch, SourceRecord
@@ -38,6 +42,7 @@ from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensur
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
+from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.source.topic_creation import TopicCreation
 from moldau.connect.runtime.source.worker_destinations import WorkerDestinations
@@ -55,6 +60,10 @@ _HEADER_BYTES = 256  # the overhead of a batch and its record, including a trace
 _ENVELOPE_BYTES = 128  # the overhead of JsonConverter's envelope around a key and a value
 TRANSACTION_TIMEOUT_MS = 60_000  # limits how long a killed worker's open transaction blocks readers
 _FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH})
+_NO_CUTS = (
+    "views can show part of a database transaction, because the connector writes no cuts: %s. "
+    "Fix this and restart the connector, or set moldau.cuts.enabled=false"
+)
 _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
 
@@ -114,6 +123,8 @@ class SourceTask:
         self._rejected: list[KafkaError] = []
         self._splits_grown_records = False  # whether the source can split records that transforms made too large
         self._certificates = TlsWatch({**connection.settings, **config.client})
+        self._cuts: CutTracker | None = None
+        self._is_whole = True  # whether the produced records end between two database transactions
         self._producer: Producer
 
     def run(self) -> bool:
@@ -145,6 +156,8 @@ class SourceTask:
             positions = self._positions_for(source)
             try:
                 source.start(positions)
+                if isinstance(source, CaptureSource) and source.writes_cuts:
+                    self._open_cuts(source, positions)
                 self._task.working()
                 with unwrap_fatal_errors():
                     return self._work(source)
@@ -157,7 +170,27 @@ class SourceTask:
             raise self._fenced(cause.str()) from error
         finally:
             self._close()
+            if self._cuts is not None:
+                self._cuts.close()
             source.stop()
+
+    def _open_cuts(self, source: CaptureSource, positions: Positions) -> None:
+        """Prepare to write cuts. If that is not possible, say why in the task's status, and run without them."""
+        topic = cut_topic(source.prefix, self._config.instance)
+        connection = self._connection.with_settings(self._config.client)
+        if self._transactional:
+            obstacle = prepare_cut_topic(connection, topic, self._worker.offsets_replicas)
+        else:
+            obstacle = "they need exactly.once.source.support=enabled"
+        problem = obstacle and _NO_CUTS % obstacle
+        if problem and problem != self._task.cuts_problem:
+            logger.warning("%s: %s", self._config.name, problem)
+        self._task.cuts_problem = problem
+        if not problem:
+            captured = {self._destinations.route(source.topic(*table)) for table in source.history.captured()}
+            self._is_whole = source.is_between_transactions(positions.get(source.partition))
+            self._cuts = CutTracker(connection, topic, captured)
+            self._cuts.resume(knows_all_topics=self._destinations.is_exact)
 
     def _check_for_forced_promotion(self, source: SourceConnector) -> None:
         """Raise ConnectorTaskFailed if the stored offsets may cover records that this cluster does not have.
@@ -291,13 +324,20 @@ class SourceTask:
                 self._commit(source)
                 self._pause(source)
                 continue
-            wait_s = max(0.0, min(_POLL_S, due - time.monotonic())) if self._new else _POLL_S
+            wait_s = (
+                max(0.0, min(_POLL_S, self._commit_time(due, interval_s) - time.monotonic())) if self._new else _POLL_S
+            )
             batch = source.poll(wait_s)
             if batch is not None and not self._take(source, batch):
                 break
-            if self._new and (time.monotonic() >= due or source.wants_commit or (batch is None and self._task.once)):
+            is_due = time.monotonic() >= self._commit_time(due, interval_s)
+            if self._new and (is_due or source.wants_commit or (batch is None and self._task.once)):
+                began_s = time.monotonic()
                 self._commit(source)
                 due = time.monotonic() + interval_s
+                # A cut adds a round trip to the commit. A source without a backlog makes up for that delay.
+                if self._cuts is not None and batch is None:
+                    due = max(began_s + interval_s, due - interval_s / 2)
             if not self._new and abs(time.time() - self._task.progress_s) >= _POLL_S:
                 self._task.note_progress(time.time(), source.unreadable_inputs)
             self._conversion.chain.warn_of_missing_fields(is_last_call=False)
@@ -311,6 +351,16 @@ class SourceTask:
         self._commit(source)
         self._conversion.chain.warn_of_missing_fields(is_last_call=True)
         return True
+
+    def _commit_time(self, due: float, interval_s: float) -> float:
+        """Return when to commit, given the regular time `due`.
+
+        A commit waits up to one more interval for the end of a database transaction. If part of the transaction was
+        committed nevertheless, its end is committed at once. Otherwise all commits could fall into transactions.
+        """
+        if self._cuts is None or self._cuts.was_whole in (None, self._is_whole):
+            return due
+        return 0.0 if self._is_whole else due + interval_s
 
     def _pause(self, source: SourceConnector) -> None:
         source.release_for_pause()
@@ -333,6 +383,8 @@ class SourceTask:
         else:
             self._trace(self._tracer, records)
         self._new[key] = (batch.partition, batch.position, value)
+        if self._cuts is not None and isinstance(source, CaptureSource):
+            self._is_whole = source.is_between_transactions(batch.position)
         return True
 
     def _begin(self) -> None:
@@ -366,6 +418,8 @@ class SourceTask:
             self._flush()
         for key, (_, _, value) in self._new.items():
             self._send(self._offsets_topic, key, value)
+        if self._cuts is not None and self._cuts.is_outdated(is_whole=self._is_whole):
+            self._send_cut(self._cuts)
         self._store()
         for partition, position, _ in self._new.values():
             self._stored.set(partition, position)
@@ -374,6 +428,17 @@ class SourceTask:
         if self._records:
             self._destinations.committed(self._task.topics)
         self._records = 0
+
+    def _send_cut(self, cuts: CutTracker) -> None:
+        """Wait until the transaction's records have their offsets, and add the cut to the transaction."""
+        self._flush()
+        cut = cuts.next_cut(None, is_whole=self._is_whole)
+        try:
+            self._producer.produce(cuts.topic, cut, partition=0)
+        except KafkaException as error:
+            if error.args[0].code() == KafkaError._STATE:
+                self._store()  # an earlier record has failed the transaction, and the commit raises the cause
+            raise
 
     def _store(self) -> None:
         """Wait until everything produced is committed."""
@@ -499,6 +564,8 @@ class SourceTask:
         if topic != self._offsets_topic:
             self._records += sent
             self._task.topics.add(topic)
+            if self._cuts is not None:
+                self._cuts.written.add(topic)
 
     def _skip(self, what: str, value: object) -> None:
         """Skip a bad record if `errors.tolerance` allows it, and otherwise raise ConnectorTaskFailed."""
