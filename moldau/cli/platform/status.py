@@ -98,6 +98,11 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
         yield from ("", "Health:")
         for row in explained:
             yield printable("  {part}: {health} since {health_since}: {health_reason}".format(**row))
+    if programs := [row for row in rows if row.get("guarantee")]:
+        yield from ("", "Consistency:")
+        for row in programs:
+            yield printable(f"  {row['part']}: {row['guarantee']}")
+            yield from (printable(f"    {reason}") for reason in row["guarantee_reasons"])
     if with_errors := [row for row in rows if row["last_error"]]:
         yield from ("", "Last errors:")
         for row in with_errors:

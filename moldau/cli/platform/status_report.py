@@ -40,6 +40,8 @@ class PartSummary:
     health: str | None = None
     health_since: str | None = None
     health_reason: str | None = None
+    guarantee: str | None = None
+    guarantee_reasons: tuple[str, ...] = ()
 
 
 async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
@@ -94,6 +96,8 @@ def _with_node(row: PartSummary, node: PipelineNode) -> PartSummary:
     if health := node.health:
         since = utc_text(health.since_ms)
         row = replace(row, health=health.state, health_since=since, health_reason=health.reason or None)
+    if node.guarantee:
+        row = replace(row, guarantee=node.guarantee, guarantee_reasons=node.guarantee_reasons)
     if node.errors:
         error = node.errors[0]
         row = replace(row, last_error=error.message, last_error_time=utc_text(error.time_ms) if error.time_ms else None)

@@ -53,6 +53,7 @@ from moldau.client.pipeline.reports import (
     ProgramReport,
     ProjectionReport,
     SubscriptionReport,
+    weakest_consistency,
 )
 from moldau.core.base.quantities import count_text
 from moldau.security.tenants.tenant import NAME_SEPARATOR
@@ -210,6 +211,8 @@ class _GraphBuilder:
             group=app,
             progress=PartProgress(rejections={(REJECTS, ""): dropped}),
         )
+        if consistency := weakest_consistency(reports):
+            node = replace(node, guarantee=consistency.guarantee.value, guarantee_reasons=tuple(consistency.reasons))
         group = self._sample.groups.get(app)
         if plan is None:
             internal = discovered[app].internal_topics if app in discovered else ()

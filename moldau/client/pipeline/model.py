@@ -165,6 +165,9 @@ class PipelineNode:
     progress: PartProgress = field(default=PartProgress(), compare=False)
     health: PartHealth | None = field(default=None, compare=False)
     """The result of the health check. It is None for a topic."""
+    guarantee: str = ""
+    """Which states a program's updating views can show."""
+    guarantee_reasons: tuple[str, ...] = ()
 
     @property
     def shown_state(self) -> str:

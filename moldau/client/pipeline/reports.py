@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from enum import StrEnum
 from itertools import takewhile
 
 import msgspec
@@ -126,6 +127,21 @@ class RestoreProgress(msgspec.Struct, frozen=True):
     total: int = 0
 
 
+class Guarantee(StrEnum):
+    """Says which states a program's updating views and tables can show. The weakest guarantee is first."""
+
+    EVENTUAL = "eventual"
+    OFFSETS = "consistent with committed offsets"
+    TRANSACTIONS = "whole database transactions"
+
+
+class Consistency(msgspec.Struct, frozen=True):
+    """A program's guarantee. `reasons` say why it is not stronger, and which outputs are exceptions."""
+
+    guarantee: Guarantee
+    reasons: list[str] = []
+
+
 class ProgramReport(msgspec.Struct, frozen=True):
     """One instance of a stream program, with all its `processes`. The counters are as of their last commits.
 
@@ -150,6 +166,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
     restore: RestoreProgress | None = None  # set only while the program is restoring its state
     processes: int = 1
     rounded_values: int = 0  # how often SQL tables have rounded a number, including uncommitted records
+    consistency: Consistency | None = None  # None if the instance writes no updating view or table
 
     @property
     def source_topics(self) -> list[str]:
@@ -204,7 +221,14 @@ class ProgramReport(msgspec.Struct, frozen=True):
                 for error in self.errors
             ],
             has_hidden_topics=True,
+            consistency=self.consistency and Consistency(self.consistency.guarantee),  # the reasons name topics
         )
+
+
+def weakest_consistency(reports: Sequence[ProgramReport]) -> Consistency | None:
+    """Return the weakest guarantee that one of a program's instances reports."""
+    reported = [report.consistency for report in reports if report.consistency is not None]
+    return min(reported, key=lambda consistency: list(Guarantee).index(consistency.guarantee), default=None)
 
 
 def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:

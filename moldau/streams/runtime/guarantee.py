@@ -1,0 +1,42 @@
+"""Says which consistency guarantee a program's updating views and tables have, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from moldau.client.pipeline.reports import Consistency, Guarantee
+
+_NAMES_MAX = 5
+_SHARED = "several processes share the partitions; with moldau.consistent=true, one process does the work"
+
+
+def consistency(
+    sources: Collection[str], obstacles: Mapping[str, str], eventual_outputs: Mapping[str, str], *, is_alone: bool
+) -> Consistency | None:
+    """Return a program's guarantee, or None if it has no updating output.
+
+    Args:
+        sources: The source topics that feed consistent outputs.
+        obstacles: For each source topic, why it is not read from cut to cut, or "" if it is.
+        eventual_outputs: For each output topic outside the guarantee, the step that causes this.
+        is_alone: Whether one process owns all partitions.
+    """
+    if not sources and not eventual_outputs:
+        return None
+    if not is_alone:
+        return Consistency(Guarantee.EVENTUAL, [_SHARED])
+    exceptions = [f"{topic} is eventual, because of {step}" for topic, step in sorted(eventual_outputs.items())]
+    if not sources:
+        return Consistency(Guarantee.EVENTUAL, exceptions)
+    by_obstacle: dict[str, list[str]] = {}
+    for topic in sorted(sources):
+        by_obstacle.setdefault(obstacles.get(topic, "the cuts have not been looked up yet"), []).append(topic)
+    if by_obstacle.keys() == {""}:
+        return Consistency(Guarantee.TRANSACTIONS, exceptions)
+    reasons = [f"{_listed(topics)}: {why or Guarantee.TRANSACTIONS}" for why, topics in by_obstacle.items()]
+    return Consistency(Guarantee.OFFSETS, reasons + exceptions)
+
+
+def _listed(topics: list[str]) -> str:
+    more = f" and {len(topics) - _NAMES_MAX} more" if len(topics) > _NAMES_MAX else ""
+    return ", ".join(topics[:_NAMES_MAX]) + more
