@@ -10,9 +10,11 @@ import weakref
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 import msgspec
+import numpy as np
 
 from moldau.core.base.decoding import described
 from moldau.core.protocol.partitioner import partition_of
@@ -272,18 +274,8 @@ class TestDriver:
         """
         self._clock.now_ms = self.now_ms
         while True:
-            worked = False
-            for (topic, partition), position in list(self._positions.items()):
-                self._read_global_tables()
-                if not self._engine.ready(topic, partition):
-                    continue
-                records = self._log(topic)[partition][position:]
-                if not records:
-                    self._engine.wait(topic, partition, self.now_ms)
-                    self._engine.read_until((topic, partition), self.now_ms)
-                elif self._has_table_rows(topic, partition):
-                    self._feed(topic, partition, position, records)
-                    worked = True
+            self._expect_repartitioned()
+            worked = any([self._feed_topic(topic) for topic in self._inputs])  # noqa: C419 - feed every topic
             self._engine.reached(self._positions)
             self._engine.commit(self.now_ms)
             self._engine.committed()
@@ -444,7 +436,7 @@ class TestDriver:
         """Create a new engine, and restore the state of each partition from snapshots and changelogs."""
         self._clock.user_loop.cancel()
         self._formats = self._new_formats()
-        inputs = self._plan.inputs
+        inputs = self._inputs = self._plan.inputs
         self._global_positions = {
             (topic, at): 0 for topic in self._plan.global_topics for at in range(self._partitions)
         }
@@ -493,12 +485,38 @@ class TestDriver:
         ends = {(table, at): len(self._log(table)[at]) for table, at in tables.awaited(topic, partition)}
         return tables.have_rows(topic, partition, ends)
 
-    def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
-        """Pass a partition's records to the engine, and advance the partition's position past them."""
-        columns = record_columns(records, position)
-        _fetch(self._formats, self._engine.schema_ids(topic, partition, columns))
-        self._engine.feed(topic, partition, columns)
-        self._positions[topic, partition] = position + len(records)
+    def _expect_repartitioned(self) -> None:
+        """Tell the engine where its repartition topics end, so that it can bypass those that it has read."""
+        handover = self._engine.handover
+        handover.expect({(topic, at): len(self._log(topic)[at]) for topic, at in handover.unknown_ends()})
+        handover.reached(self._positions)
+
+    def _feed_topic(self, topic: str) -> bool:
+        """Pass a topic's pending records to the engine, and return whether there were any."""
+        self._read_global_tables()
+        pending = {}
+        for partition in (at for at in range(self._partitions) if self._engine.ready(topic, at)):
+            if not (records := self._log(topic)[partition][self._positions[topic, partition] :]):
+                self._engine.wait(topic, partition, self.now_ms)
+                self._engine.read_until((topic, partition), self.now_ms)
+            elif self._has_table_rows(topic, partition):
+                pending[partition] = records
+        if pending and topic in self._plan.sources:
+            self._feed(topic, pending)
+        else:
+            for partition, records in pending.items():
+                self._feed(topic, {partition: records})
+        return bool(pending)
+
+    def _feed(self, topic: str, pending: Mapping[int, Sequence[DriverRecord]]) -> None:
+        """Pass the next records of some partitions to the engine as one batch, and advance their positions."""
+        columns = record_columns(list(chain.from_iterable(pending.values())), 0)
+        columns.offsets = np.concatenate([self._positions[topic, at] + np.arange(len(pending[at])) for at in pending])
+        _fetch(self._formats, self._engine.schema_ids(topic, pending, columns))
+        owners = np.repeat(list(pending), list(map(len, pending.values()))) if len(pending) > 1 else min(pending)
+        self._engine.feed(topic, owners, columns)
+        for partition, records in pending.items():
+            self._positions[topic, partition] += len(records)
 
     def _log(self, topic: str) -> list[list[DriverRecord]]:
         """Return the records of each partition of an in-memory topic, creating the topic on first use."""

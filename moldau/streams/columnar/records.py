@@ -10,6 +10,7 @@ import builtins
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from importlib import import_module
+from itertools import chain
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -82,7 +83,7 @@ def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.
 
 
 class RecordColumns:
-    """The records of one partition, as columns.
+    """The records of a topic, as columns.
 
     `headers` holds the packed headers of each record, or is None if no record has headers.
     """
@@ -231,7 +232,22 @@ def from_lists(
 def columns(part: FetchedPartition) -> RecordColumns:
     """Decode the fetched batches of a partition into columns. Raise CorruptData if a batch is damaged."""
     kernels = load_kernels()
-    return columns_without_kernels(part) if kernels is None else _compiled(part, kernels)
+    return columns_without_kernels(part) if kernels is None else _compiled([part], kernels)[0]
+
+
+def merged_columns(parts: Sequence[FetchedPartition], *, uses_kernels: bool) -> tuple[RecordColumns, Numbers]:
+    """Decode the fetched batches of several partitions together. Return the records, and the partition of each."""
+    numbers = [part.partition for part in parts]
+    if uses_kernels and (kernels := load_kernels()) is not None:
+        records, is_new = _compiled(parts, kernels)
+        return records, np.repeat(numbers, list(map(record_count, parts)))[is_new]
+    by_part = [list(part.records()) for part in parts]
+    return _from_records(list(chain.from_iterable(by_part))), np.repeat(numbers, list(map(len, by_part)))
+
+
+def record_count(part: FetchedPartition) -> int:
+    """Return the number of records in the fetched batches, including any before the fetch position."""
+    return sum(batch.count for batch in part.batches)
 
 
 @cache
@@ -244,7 +260,10 @@ def load_kernels(module: str = "kernels") -> ModuleType | None:
 
 
 def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
-    records = list(part.records())
+    return _from_records(list(part.records()))
+
+
+def _from_records(records: Sequence[Any]) -> RecordColumns:
     return from_lists(
         [record.key for record in records],
         [record.value for record in records],
@@ -254,11 +273,15 @@ def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
     )
 
 
-def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
-    """Decode fetched batches into columns with the Numba kernels, skipping records before the fetch position."""
-    data, ends = decompressed(part.batches)
+def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[RecordColumns, npt.NDArray[np.bool_]]:
+    """Decode fetched batches into columns with the Numba kernels, skipping records before the fetch positions.
+
+    Also return, for each record of the batches, whether it was kept.
+    """
+    fetched = [batch for part in parts for batch in part.batches]
+    data, ends = decompressed(fetched)
     batches = np.empty((len(ends), 5), np.int64)
-    for at, (batch, begin, end) in enumerate(zip(part.batches, [0, *ends], ends, strict=False)):
+    for at, (batch, begin, end) in enumerate(zip(fetched, [0, *ends], ends, strict=False)):
         if not 0 <= batch.count <= end - begin:
             raise CorruptData(f"a batch of {end - begin} bytes cannot hold {batch.count} records")
         time = (batch.max_timestamp, 0) if batch.is_append_time else (batch.base_timestamp, 1)
@@ -267,12 +290,12 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
     begins, sizes = np.empty((3, count), np.int64), np.empty((3, count), np.int64)
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
     if (corrupt := kernels.read_records(data, batches, begins, sizes, timestamps, offsets)) >= 0:
-        raise CorruptData(f"a record of the batch at offset {part.batches[corrupt].base_offset} is corrupt")
+        raise CorruptData(f"a record of the batch at offset {fetched[corrupt].base_offset} is corrupt")
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
     cells = headers.to_column() if headers.sizes.max(initial=0) > 0 else None
     if cells is not None:
         # End each value with a line feed. The kernel does this only for records without headers.
         data[headers.begins] = _LINE
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
-    new = offsets >= part.position
-    return records if new.all() else records.only(np.flatnonzero(new).tolist())
+    new = offsets >= np.repeat([part.position for part in parts], list(map(record_count, parts)))
+    return records if new.all() else records.only(np.flatnonzero(new).tolist()), new

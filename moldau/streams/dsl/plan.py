@@ -114,6 +114,19 @@ class OperatorPlan:
         return self.inputs[0].table_topics if isinstance(self.what, GroupVersionsNode | CapturedRowsNode) else []
 
 
+StagePlan = TablePlan | JoinPlan | OperatorPlan
+
+
+def task_topic(stage: StagePlan) -> str:
+    """Return the topic whose tasks run a stateful step."""
+    return stage.repartition if isinstance(stage, OperatorPlan) else stage.repartition or stage.source
+
+
+def source_topics(stage: StagePlan) -> list[str]:
+    """Return the topics whose tasks send records to a stateful step."""
+    return [port.source for port in stage.inputs.values()] if isinstance(stage, OperatorPlan) else [stage.source]
+
+
 class ExecutionPlan:
     """The steps of a stream program, with the topics that they read, write and store their state in."""
 
@@ -197,6 +210,11 @@ class ExecutionPlan:
     def global_topics(self) -> list[str]:
         """The topics that every process reads completely, outside the consumer group."""
         return list(dict.fromkeys(join.table for join in self.joins.values() if join.what.table.is_global))
+
+    @property
+    def joining_topics(self) -> set[str]:
+        """The topics whose records wait for the table of a stream-table join. They cannot be bypassed in memory."""
+        return {join.waiting for join in self.joins.values()}
 
     @property
     def inputs(self) -> list[str]:

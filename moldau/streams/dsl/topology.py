@@ -216,6 +216,11 @@ class Grouping:
         """Whether the input must be repartitioned."""
         return bool(self.by) or not self.is_keyed
 
+    @property
+    def follows_clock(self) -> bool:
+        """Whether the wall clock alone can make results due."""
+        return bool(self.early_ms) or self.ttl_ms is not None or (self.window is not None and self.window.by_clock)
+
     def closed_before(self, time: int) -> int:
         """Return the start of the earliest window that is still open at stream time `time`."""
         return self.fixed_window.start(time - self.grace_ms)

@@ -1,8 +1,8 @@
 """Computes the new state of a rebuild, by replaying the input topics in this process.
 
 A replay writes only to its own store, so a failure changes nothing. Tables are read before streams, so that no lookup
-waits. Internal topics are replaced by queues, which are emptied after each chunk of records. `peek`, `foreach` and dead
-letters are skipped.
+waits. The engine hands rows over in memory, as in a live run. What it still writes to internal topics is queued, and
+fed back after each chunk of records. `peek`, `foreach` and dead letters are skipped.
 
 Some results can differ from a live run, because a replay reads tables first and its inputs are never idle between
 records. The cases are listed in docs/reference/streams/rebuilds.md.
@@ -131,6 +131,7 @@ class Replay:
         for topic, partition in [*(history.tables | history.streams), *self._queues]:
             states = {log: self._store.changelog(log, partition) for log in engine.logs(topic)}
             engine.open(topic, partition, times.get((topic, partition), ""), states)
+        self._report_positions()
         self._replay_tables(history)
         for table, ranges in logs:
             self._replay_stored(table, ranges)
@@ -246,6 +247,7 @@ class Replay:
             for task in self.engine.operators.values():
                 if task.plan.step is step and isinstance(task.operator, TableLookupOperator | StoredAggregation):
                     task.operator.finish_replay()
+                    self.engine.wake(task)
             if step in written:
                 self.engine.advance(step, written[step], since)
             self._settle()
@@ -263,7 +265,7 @@ class Replay:
     def _feed(self, place: Partition, records: RecordColumns, end: int) -> None:
         """Fetch the schemas of these records, feed them to the engine, and advance the position to `end`."""
         if len(records):
-            self._storage.fetch_schemas(self.engine.schema_ids(*place, records))
+            self._storage.fetch_schemas(self.engine.schema_ids(place[0], place[1:], records))
             self.engine.feed(*place, records)
         self._positions[place] = end
 
@@ -274,7 +276,7 @@ class Replay:
         """
         engine, has_fed = self.engine, True
         while has_fed or engine.has_more_work:
-            engine.reached(self._positions)
+            self._report_positions()
             engine.commit(engine.clock.now_ms)
             self._position.commits += 1
             engine.committed()
@@ -296,6 +298,13 @@ class Replay:
             newest = (engine.newest.get(step, UNKNOWN) for step in steps)
             position.newest[topic] = max(position.newest.get(topic, UNKNOWN), *newest)
         self._on_settled()
+
+    def _report_positions(self) -> None:
+        """Tell the engine how far its inputs were fed, and where the queues end."""
+        handover = self.engine.handover
+        ends = {place: self._positions[place] + len(self._queues[place]) for place in handover.unknown_ends()}
+        handover.expect(ends)
+        self.engine.reached(dict.fromkeys(ends, 0) | self._positions)
 
     def _has_tables(self, place: Partition) -> bool:
         """Return whether a partition's joined tables have caught up. Only then can the partition be processed.
@@ -341,7 +350,7 @@ def first_time(
         engine.open(*place, "", logs)
         engine.begin_streams()
         for chunk in storage.read(ranges):
-            storage.fetch_schemas(engine.schema_ids(*place, chunk.records))
+            storage.fetch_schemas(engine.schema_ids(place[0], place[1:], chunk.records))
             for index in range(len(chunk.records)):
                 engine.feed(*place, chunk.records.slice(index, index + 1))
                 if (time := engine.stream_time(place, source)) != UNKNOWN:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import islice
 
@@ -11,18 +11,23 @@ import polars as pl
 from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, ColumnBatch
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.plan import OperatorPlan, TablePlan
+from moldau.streams.dsl.plan import OperatorPlan, TablePlan, task_topic
 from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.seeded_rows import timeless_rows
 from moldau.streams.editing.storage import TaskProgress
-from moldau.streams.engine.engine import Logs, Partition, StreamEngine
+from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.engine.frontiers import Frontier, frontier_key, grouping_of
+from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.engine.outputs.held_rows import without_held_rows
+from moldau.streams.engine.sources.stream_reader import StreamReader
+from moldau.streams.engine.stages.operator_stage import OperatorStage
+from moldau.streams.engine.stages.source_stage import SourceStage
+from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress
-from moldau.streams.engine.tasks import SourceTask, StreamReader, Subtopology
 from moldau.streams.operators.operator import GROUP_KEY, VALUE
 from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.changelog import Changelog
@@ -65,14 +70,25 @@ class ReplayEngine(StreamEngine):
         """Run only the steps in `running`. A step in `since` gets only records from that stream time on."""
         self._running, self._since = running, since
         self.newest: dict[Step, int] = {}  # the highest stream time that each step in `since` has received
-        self._readers: dict[Partition, list[StreamReader]] = {}
+        self.admitted = self._admitted
+
+    def runs(self, step: Step) -> bool:
+        return step in self._running
+
+    def new_time(self, source: SourceNode, stored: str) -> StreamTime:
+        return _ReplayedTime(source, self.clock, stored)
+
+    def wake(self, task: OperatorTask) -> None:
+        """Make the next commit run an operator's task, even without input."""
+        stage = self._stages[task.plan.repartition]
+        assert isinstance(stage, OperatorStage)
+        stage.wake(task.partition)
 
     def begin_streams(self) -> None:
         """Switch all source tasks from reading tables to reading streams."""
-        for place, readers in self._readers.items():
-            task = self._tasks[place]
-            assert isinstance(task, SourceTask)
-            task.streams, task.copies = self._replayed(readers, is_table=False), []
+        for stage in self._sources.values():
+            stage.running = self._replayed(stage.readers, is_table=False)
+            stage.copies = {partition: [] for partition in stage.copies}
 
     def finish_stream(self, place: Partition, stored: TaskProgress, *, is_at_end: bool) -> None:
         """Restore a partition's committed idle state, after all its records were replayed.
@@ -80,13 +96,14 @@ class ReplayEngine(StreamEngine):
         `is_at_end` says that the partition has no records after the replayed ones.
         """
         quiet_ms = max(int(time.partition("+")[2] or 0) for time in stored.times.split(","))
-        for reader in self._replayed(self._readers[place], is_table=False):
-            assert isinstance(reader.time, _ReplayedTime)
+        for reader in self._replayed(self._sources[place[0]].readers, is_table=False):
+            time = reader.times[place[1]]
+            assert isinstance(time, _ReplayedTime)
             # Estimate the progress in case none is stored, as for a new input or after an upgrade.
-            idle_ms, is_empty = reader.flow.policy.source.idle_ms, reader.time.shown == UNKNOWN
+            idle_ms, is_empty = reader.flow.policy.source.idle_ms, time.shown == UNKNOWN
             is_idle = (is_empty and is_at_end) or (idle_ms is not None and quiet_ms >= idle_ms)
             assumed = Frontier(UNKNOWN, is_idle, is_at_end or bool(stored.times))
-            reader.time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))
+            time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))
 
     def advance(self, step: Step, written: int, since: Mapping[Step, int]) -> None:
         """Make the next commits emit a step's results that are earlier than the stream time `written`.
@@ -97,16 +114,20 @@ class ReplayEngine(StreamEngine):
         `since` gives the stream time from which each listed step receives records. It replaces the times that were
         passed to `restrict`.
         """
-        frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
+        flows = (flow for flows in self._builder.flows.values() for flow in flows if flow.root is step)
+        frontiers = (frontier for flow in flows for frontier in flow.frontiers.values())
         # Do not advance a step that has already reached `written`, because records with that timestamp may still have
         # to wait. Aggregations are always advanced, because each of their partitions can be at a different time.
         if grouping_of(step) is None and any(frontier.written >= written for frontier in frontiers):
             return
         self._since = since
-        for tasks in (self.tables, self.operators):
-            for (name, _), task in tasks.items():
-                if name == step.label:
-                    task.least_closing = _closing_time(step, getattr(task, "operator", None), written)
+        for (name, _), table in self.tables.items():
+            if name == step.label:
+                table.least_closing = _closing_time(step, None, written)
+        for (name, _), task in self.operators.items():
+            if name == step.label:
+                task.times.least_closing = _closing_time(step, task.operator, written)
+                self.wake(task)
 
     def source_times(self, place: Partition, stored: str) -> str:
         """Return a source task's encoded stream times.
@@ -114,51 +135,53 @@ class ReplayEngine(StreamEngine):
         If a stream was not replayed, its time is taken from `stored`.
         """
         known = dict(enumerate(stored.split(",")))
-        return ",".join(reader.time.encode() or known.get(at, "") for at, reader in enumerate(self._readers[place]))
+        times = (reader.times[place[1]] for reader in self._sources[place[0]].readers)
+        return ",".join(time.encode() or known.get(at, "") for at, time in enumerate(times))
 
     def task_times(self) -> dict[Partition, str]:
         """Return each task's encoded stream times, with which `open` can restore the task."""
         return {
-            place: self.source_times(place, "") if place in self._readers else self.times(*place)
-            for place in self._tasks
+            place: self.source_times(place, "") if place[0] in self._sources else self.times(*place)
+            for place in self._open
         }
 
     def stream_time(self, place: Partition, source: Step) -> int:
-        return next(reader.time.shown for reader in self._readers[place] if reader.flow.root is source)
+        return next(
+            reader.times[place[1]].shown for reader in self._sources[place[0]].readers if reader.flow.root is source
+        )
 
     def stored_rows(self, table: StoredTable, partition: int, log: Changelog) -> Iterator[ColumnBatch]:
         """Restore a table's partition from its changelog and yield its rows.
 
         The engine must not commit during the iteration.
         """
+        logs = {table.changelog: without_held_rows(log, lambda _: None)}
         if isinstance(table, TablePlan):
-            aggregated = self._table(table, partition)
+            aggregated = self._builder.table(table).restore(partition, UNKNOWN, logs)
             with closing(aggregated.state) as state:
-                aggregated.restore(log, UNKNOWN)
                 for rows in (rows for window in state.windows() for rows in state.slices(window)):
                     for piece in rows.iter_slices(_SEED_ROWS):
                         yield result_batch(aggregated.aggregator.finish(piece), table.step, self.clock.now_ms)
-            del self.tables[table.what.name, partition]
             return
-        with closing(self._operator(table, partition, {table.changelog: log})) as task:
+        stage = self._builder.operator(table)
+        stage.open(partition, "", logs)
+        with closing(stage.tasks[partition]) as task:
             assert isinstance(task.operator, QueryableOperator)
             pairs = task.operator.rows(0)
             while page := list(islice(pairs, _SEED_ROWS)):
                 keys, values = zip(*page, strict=True)
                 yield timeless_rows(keys, values, table.step.value)
-        del self.operators[table.what.name, partition]
 
     def seeder(self, table: StoredTable, partition: int, store: ReplayStore) -> Callable[[ColumnBatch | None], None]:
         """Return a function that passes a batch of a table's rows to the steps downstream of the table.
 
         When it is called with None, the function only tells those steps that the table is idle.
         """
-        topic = table.repartition or self.plan.tables[table.what.name].source
-        flow = self._flow(table.step, topic, partition, UNKNOWN, {})
+        flow = self._builder.flow(table.step, task_topic(table))
         logs = {
             log: store.changelog(log, partition) for log, sent in self.plan.sent.items() if sent.path[0] is table.step
         }
-        self._open_sent(topic, partition, logs)
+        self._restore_sent(partition, logs)
 
         def emit(batch: ColumnBatch | None) -> None:
             """Pass a batch of a table's stored rows to the downstream steps. None reports that the table is idle."""
@@ -167,36 +190,24 @@ class ReplayEngine(StreamEngine):
                 record = OriginalRecord(table.what.name, partition, None, None, None, None)
                 rejections = DroppedRecords(flow.policy, len(batch), lambda at: record._replace(key=keys[at]))
                 for relay in (shuffle for shuffle in flow.shuffles if shuffle.is_relay):
-                    relay.add_rows(_relayed(batch))
-                flow.run(batch, rejections)
-            flow.commit(TimeProgress(idle=batch is None), self.clock.now_ms)
+                    relay.add_rows(_relayed(batch), partition)
+                flow.run(batch, rejections, partition)
+            flow.commit({partition: TimeProgress(idle=batch is None)}, self.clock.now_ms)
 
         return emit
 
-    def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
-        """Create the task that replays a source partition. At first, the task feeds only tables."""
-        task = super()._source(topic, partition, times, logs)
-        readers = self._readers[topic, partition] = list(task.streams)
-        for reader in readers:
-            reader.time = _ReplayedTime(reader.flow.policy.source, self.clock, reader.time.encode())
-        task.streams = self._replayed(readers, is_table=True)
-        return task
+    def _stage(self, topic: str) -> Stage:
+        """Return the stage of a topic. At first, a source feeds only tables."""
+        stage = super()._stage(topic)
+        if isinstance(stage, SourceStage):
+            stage.running = self._replayed(stage.readers, is_table=True)
+        return stage
 
-    def _replayed(self, readers: list[StreamReader], *, is_table: bool) -> list[StreamReader]:
+    def _replayed(self, readers: Sequence[StreamReader], *, is_table: bool) -> list[StreamReader]:
         """Return the readers that run in this replay: table readers if `is_table`, and otherwise stream readers."""
         return [
             reader for reader in readers if reader.flow.root in self._running and reader.flow.root.is_table == is_table
         ]
-
-    def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
-        """Create the steps that follow `root`. Work is left out if the rebuild of the state does not need it."""
-        flow = super()._flow(root, topic, partition, time, logs)
-        flow.runner.replay = self._admitted
-        return flow
-
-    def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
-        running = {log for log, sent in self.plan.sent.items() if sent.path[-1] in self._running}
-        super()._open_sent(topic, partition, {log: logs[log] for log in running.intersection(logs)})
 
     def _admitted(self, step: Step, batch: ColumnBatch) -> ColumnBatch | None:
         """Return the part of a batch that a step may process in this replay, or None if there is none."""

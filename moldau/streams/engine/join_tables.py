@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import product
 
 import msgspec
 
@@ -10,7 +11,7 @@ from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
-from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, source_topics, task_topic
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
 from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.engine.error_handling import BROKEN, NULL_KEY, record_failed
@@ -142,9 +143,6 @@ class JoinTable:
         """Record the watermark of a joining stream. Each join calls this at every commit."""
         self._watermark = watermark if self._watermark is None else min(watermark, self._watermark)
 
-    def feed(self, records: RecordColumns) -> None:
-        self.feed_partition(self._place[1], records)
-
     def feed_partition(self, partition: int, records: RecordColumns) -> None:
         """Apply the records of one partition to the table."""
         if self.changes is not None:
@@ -153,9 +151,6 @@ class JoinTable:
         if not self._is_copy:
             records = self._source_rows.read(records, partition)
         self.put(list(records.pairs()), records.timestamps.tolist())
-
-    def commit(self, now_ms: int) -> None:
-        """Do nothing. `JoinTables.commit` prunes the table after all joins have reported their watermarks."""
 
     def close(self) -> None:
         self._store.close()
@@ -254,8 +249,15 @@ class JoinTables:
                 by_table.setdefault(join.what.table, []).append(join)
             else:
                 self.joins.setdefault(join.table, []).append(join)
-        self._awaited_topics = {operator.repartition: operator.awaited_topics for operator in plan.operators.values()}
-        self._source_ends: dict[Partition, dict[Partition, int]] = {}
+        # By topic: the sources that a lookup operator waits for, if the topic's records can reach it in memory.
+        self._awaited_sources: dict[str, set[Partition]] = {}
+        for stage in reversed(plan.stages):
+            topics = stage.awaited_topics if isinstance(stage, OperatorPlan) else []
+            awaited = self._awaited_sources.setdefault(task_topic(stage), set())
+            awaited.update((topic, at) for topic in topics for at in range(partitions[topic]))
+            for source in source_topics(stage):
+                self._awaited_sources.setdefault(source, set()).update(awaited)
+        self._source_ends: dict[Partition, int] = {}
         self.opened: dict[Partition, JoinTable] = {}
         self._globals = {table: JoinTable(joins, 0, self.context) for table, joins in by_table.items()}
 
@@ -280,16 +282,14 @@ class JoinTables:
 
     def awaited(self, topic: str, partition: int) -> list[Partition]:
         """Return the table partitions that must be read first, before this stream partition is processed."""
-        if sources := self._awaited_topics.get(topic):
-            return [(source, at) for source in sources for at in range(self._partitions[source])]
-        return [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
+        joined = [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
+        return [*self._awaited_sources.get(topic, ()), *joined]
 
-    def source_ends(self, topic: str, partition: int) -> dict[Partition, int]:
-        """Return the table offsets that a join operator must reach. Stream records are joined only after that.
-
-        `have_rows` updates the returned dict in place.
-        """
-        return self._source_ends.setdefault((topic, partition), {})
+    def source_ends(self, topics: Sequence[str]) -> dict[Partition, int]:
+        """Return the end offsets that a lookup operator waits for. The result is empty until all of them are known."""
+        if not all((topic, 0) in self._source_ends for topic in topics):
+            return {}
+        return {place: end for place, end in self._source_ends.items() if place[0] in topics}
 
     def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
         """Return whether the joined tables were read up to `ends`, so that a stream partition can be processed.
@@ -298,8 +298,8 @@ class JoinTables:
         stream records arrive in the same partition, so that partition must not be paused. Instead, `ends` is passed to
         the operator, which buffers the stream records.
         """
-        if self._awaited_topics.get(topic):
-            self.source_ends(topic, partition).update(ends)
+        for place in self._awaited_sources.get(topic, ()):
+            self._source_ends[place] = max(ends.get(place, 0), self._source_ends.get(place, 0))
         return all(
             (table := self.of(join, partition)) is not None
             and all(
@@ -308,10 +308,10 @@ class JoinTables:
             for join in self._waiting.get(topic, ())
         )
 
-    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
+    def schema_ids(self, topic: str, partitions: Iterable[int], records: RecordColumns) -> SchemaIds:
         """Return the ids of the schemas that are needed to read these records and to join them."""
         ids = self.context.formats.schema_ids(topic, records)
-        for join in self._waiting.get(topic, ()):
+        for join, partition in product(self._waiting.get(topic, ()), partitions):
             if table := self.of(join, partition):
                 ids |= in_topic(join.what.table.topic, table.schema_ids)
         return ids

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import polars as pl
@@ -16,6 +16,7 @@ from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
 from moldau.streams.engine.join_tables import JoinTable
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
+from moldau.streams.engine.owners import Owners, owners_of, runs
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.joined_rows import RetractionMarker
@@ -27,10 +28,10 @@ _DECODED_BYTES = 4 << 20  # the size limit of the cache of decoded values, measu
 class StreamTableJoin:
     """Joins a stream's records with the rows of a table.
 
-    `table` is a function that returns the table. The table is always opened before the first record arrives.
+    `table` is a function that returns a partition's table. The table is always opened before the first record arrives.
     """
 
-    def __init__(self, plan: JoinPlan, table: Callable[[], JoinTable | None], formats: TopicFormats) -> None:
+    def __init__(self, plan: JoinPlan, table: Callable[[int], JoinTable | None], formats: TopicFormats) -> None:
         self._what = plan.what
         self._table = table
         self._marker = RetractionMarker(plan.step)
@@ -42,31 +43,42 @@ class StreamTableJoin:
         self._decoded_bytes = 0
         self._formats, self._samples = formats, sampling(997)
 
-    def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
+    def matched(self, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> list[ColumnBatch]:
         """Return the records joined with the table's values. A null key matches nothing."""
         if not (self._what.table.is_global and self._what.on):  # the record key is already the join key
-            return [self._matched(batch, batch.frame[KEY], rejections)]
+            return [self._matched(batch, batch.frame[KEY], rejections, owners)]
         keyed = rejections.attempt(batch, lambda piece: (piece, join_keys(piece, self._what.on)))
-        return [self._matched(piece, keys, rejections) for piece, keys in keyed]
+        return [self._matched(piece, keys, rejections, owners) for piece, keys in keyed]
 
-    def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:  # noqa: ARG002
         """Report the stream's watermark to the table.
 
         Also sample one of the table's keys, to check whether the stream and the table encode their keys differently.
         """
-        if table := self._table():
-            table.passed(progress.shown)
-            if not self._key_forms.is_decided:
-                self._key_forms.add(1, table.sample_key)
+        for partition, time in progress.items():
+            if table := self._table(partition):
+                table.passed(time.shown)
+                if not self._key_forms.is_decided:
+                    self._key_forms.add(1, table.sample_key)
 
-    def _matched(self, batch: ColumnBatch, key_column: pl.Series, rejections: DroppedRecords) -> ColumnBatch:
+    def _look_up(self, keys: list[bytes | None], times: list[int], owners: Owners) -> list[bytes | None]:
+        """Return the encoded row of each key at the given time, from the table of the key's partition."""
+        matches: list[bytes | None] = []
+        for partition, start, stop in runs(owners, len(keys)):
+            table = self._table(partition)
+            assert table is not None
+            matches += table.rows.get_many(keys[start:stop], times[start:stop])
+        return matches
+
+    def _matched(
+        self, batch: ColumnBatch, key_column: pl.Series, rejections: DroppedRecords, owners: Owners
+    ) -> ColumnBatch:
         """Look up each key as of its record's time, and combine the values. Report the dropped records."""
-        table, what = self._table(), self._what
-        assert table is not None
+        what = self._what
         rows, places = [], []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
         keys, origins = key_column.to_list(), batch.frame[ORIGIN].to_list()
-        matches = table.rows.get_many(keys, batch.frame[TIME].to_list())
+        matches = self._look_up(keys, batch.frame[TIME].to_list(), owners_of(batch.frame, owners))
         values, retractions = batch.selected(), self._marker.retractions(batch.frame)
         for place, (data, value) in enumerate(zip(matches, values, strict=True)):
             if data is None and not what.keeps_unmatched and not retractions[place]:

@@ -9,6 +9,7 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, TIME, ColumnBatch
 from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.engine.error_handling import DroppedRecords, Places
+from moldau.streams.engine.owners import Owners, owners_of
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.operators.operator import GROUP_KEY
 
@@ -24,12 +25,13 @@ class RecentShuffleWriter(ShuffleWriter):
         self,
         batch: ColumnBatch,
         rejections: DroppedRecords,
+        owners: Owners,
         locate: Callable[[Places], list[pl.Series]],  # noqa: ARG002
     ) -> None:
         """Buffer results for the operator that keeps recent results for queries, omitting unneeded columns."""
         for frame in rejections.attempt(batch, self._rows):
             names = [name for name in (*batch.value.schema, TIME, CHANGE, GROUP_KEY) if name in frame.columns]
-            self.add_rows(select_columns(frame, names))
+            self.add_rows(select_columns(frame, names), owners_of(frame, owners))
 
-    def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
-        super()._send_chunk(drop_columns(frame, GROUP_KEY), target)
+    def _send_to(self, frame: pl.DataFrame, targets: Owners, sender: int) -> None:
+        super()._send_to(drop_columns(frame, GROUP_KEY), targets, sender)

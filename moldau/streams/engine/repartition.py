@@ -1,26 +1,29 @@
-"""Writes to repartition topics: partial aggregates for aggregations, and stream records for joins.
+"""Sends partial aggregates and the stream records of joins to the partitions that own their keys.
 
 Each source partition also broadcasts its stream time to all target partitions whenever that may close a window.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_rows import fail_part
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
-from moldau.streams.columnar.frames import cells
+from moldau.streams.columnar.frames import cells, select_columns
+from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
-from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, RecordWriter, reported_row
+from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, reported_row
+from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.joins import join_keys
-from moldau.streams.engine.stream_time import REPEAT_MS, UNKNOWN, EngineClock, TimeProgress
+from moldau.streams.engine.owners import Owners, owner_at
+from moldau.streams.engine.stream_time import REPEAT_MS, UNKNOWN, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.state.formats import part_chunks
 from moldau.streams.state.formats.internal_formats import (
@@ -53,90 +56,103 @@ def idle_step_ms(progress: TimeProgress) -> int:
 
 @dataclass(eq=False)
 class StreamTimeBroadcaster:
-    """Broadcasts a source partition's stream time to all partitions of a repartition topic.
+    """Broadcasts the stream times of source partitions to all partitions of a repartition topic.
 
     If `_step_ms` is not 0, the time is also sent whenever it advances by that much. Operators further downstream need
     these extra broadcasts.
     """
 
     _topic: str
-    _source: tuple[int, int]  # the number of the source partition, and the count of source partitions
+    _sources: int  # the number of source partitions
     _targets: int
     _groups: Sequence[Grouping]
-    _write: RecordWriter
-    _clock: EngineClock
+    _handover: Handover
     _step_ms: int = 0
-    _sent: object = None
+    _sent: dict[int, object] = field(default_factory=dict)
 
-    def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
-        """Send the stream time to all target partitions, if it has changed enough or a repeat is due.
+    def broadcast(self, progress: Mapping[int, TimeProgress]) -> None:
+        """Send the stream times that have changed enough, or whose repetition is due.
 
         Windows wait for each source partition until it reports a time, or reports that it is idle.
         """
         groups = [group for group in self._groups if group.window is not None and not group.window.by_clock]
-        is_needed = groups or self._step_ms or progress.read_ms != UNKNOWN
-        if not is_needed or (progress == TimeProgress() and self._sent is None):
+        news = {
+            partition: time._replace(ended=False)
+            for partition, time in progress.items()
+            if (groups or self._step_ms or time.read_ms != UNKNOWN) and self._is_news(partition, time, groups)
+        }
+        if not news:
             return
+        if local := self._handover.local(self._topic):
+            self._handover.has_delivered = True
+            self._handover.receivers[self._topic].report(local, news, self._sources)
+        for partition, time in news.items() if len(local) < self._targets else ():
+            message = encode_time(partition, self._sources, time)
+            for target in range(self._targets):
+                if target not in local:
+                    self._handover.write(self._topic, None, message, target)
+
+    def _is_news(self, partition: int, progress: TimeProgress, groups: Sequence[Grouping]) -> bool:
+        """Return whether a partition's progress must be sent, and remember it as sent."""
+        if partition not in self._sent and progress == TimeProgress():
+            return False
         closing = [progress.idle, *(group.closed_before(time) for group in groups for time in progress[:2])]
         if self._step_ms:
             closing += [progress.shown, progress.closing // max(self._step_ms, idle_step_ms(progress))]
-        news = closing, progress.ended, progress.read_ms, self._clock.repeat_round(now_ms)
-        if news == self._sent:
-            return
-        self._sent = news
-        message = encode_time(*self._source, progress)
-        for target in range(self._targets):
-            self._write(self._topic, None, message, None, target)
+        sent = self._sent.get(partition)
+        self._sent[partition] = closing, progress.ended, progress.read_ms, self._handover.round
+        return self._sent[partition] != sent
 
 
 class AggregateRepartitioner:
     """Sends partial aggregates to the partition that owns their key."""
 
-    def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, policy: ErrorPolicy) -> None:
+    def __init__(self, plan: TablePlan, sources: int, targets: int, policy: ErrorPolicy, handover: Handover) -> None:
         self._separate = plan.what.reduces and policy.source.tolerant
         self._policy = policy
         self._targets = targets
         self.aggregator = Aggregator(plan.what, plan.layout)
         self._topic = plan.repartition
-        self._write = policy.write
+        self._handover = handover
         self._format = RepartitionFormat(self.aggregator)
         is_awaited = any(isinstance(step.what, InputNode) and step.what.awaits_table for _, step in steps([plan.step]))
         step_ms = IDLE_STEP_MS if is_awaited else 0
-        self._times = StreamTimeBroadcaster(
-            plan.repartition, source, targets, [plan.what.group], policy.write, policy.clock, step_ms
-        )
+        self._times = StreamTimeBroadcaster(plan.repartition, sources, targets, [plan.what.group], handover, step_ms)
         self._new: list[pl.DataFrame] = []
 
     def add(self, parts: pl.DataFrame) -> None:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, progress: TimeProgress, now_ms: int) -> None:
-        """Send the buffered partial aggregates and the event-time progress to the repartition topic."""
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:  # noqa: ARG002
+        """Send the buffered partial aggregates and the event-time progress."""
         if self._new:
             self._send(self._merged())
             self._new = []
-        self._times.broadcast(progress, now_ms)
+        self._times.broadcast(progress)
 
     def _send(self, parts: pl.DataFrame) -> None:
-        """Write partial aggregates as one chunk per partition, or as single records if there are only a few."""
-        if parts.height < part_chunks.ROWS_MIN * self._targets:
-            self._send_records(parts)
-            return
-        parts = parts.cast(self.aggregator.repartition_schema)  # type: ignore[arg-type]
-        for target, piece in part_chunks.by_partition(
-            parts, self.aggregator.group, self._targets, nulls=self.aggregator.has_nulls
-        ):
-            if target >= 0 and (chunk := part_chunks.encode_chunk(self._format.stored(piece))) is not None:
-                with suppress(Unwritable):  # if the chunk is too large, send single records instead
-                    self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)
-                    continue
-            self._send_records(piece)
+        """Hand over the partial aggregates of this process's partitions, and write the others."""
+        schema = self.aggregator.repartition_schema
+        if parts.dtypes != list(schema.values()):
+            parts = parts.cast(schema)  # type: ignore[arg-type]
+        targets: Owners = 0
+        if self._targets > 1:
+            keys = group_keys(select_columns(parts, self.aggregator.group), nulls=self.aggregator.has_nulls)
+            targets = partitions_of(keys, self._targets)
+        for target, rows in self._handover.deliver(self._topic, parts, targets):
+            for piece in rows.iter_slices(part_chunks.chunk_rows(rows)):
+                self._write_parts(piece, target)
 
-    def _send_records(self, parts: pl.DataFrame) -> None:
+    def _write_parts(self, parts: pl.DataFrame, target: int) -> None:
+        """Write partial aggregates as one chunk, or as single records if they are few or the chunk is too large."""
+        if parts.height >= part_chunks.ROWS_MIN and (chunk := part_chunks.encode_chunk(self._format.stored(parts))):
+            with suppress(Unwritable):
+                self._handover.write(self._topic, part_chunks.CHUNK_KEY, chunk, target)
+                return
         for row, (key, value) in enumerate(self._format.encode(parts)):
             try:
-                self._write(self._topic, key, value)
+                self._handover.write(self._topic, key, value, target)
             except Unwritable as error:
                 fail_part(self.aggregator, self._policy, reported_row(parts, row), error)
 
@@ -153,18 +169,16 @@ class AggregateRepartitioner:
 class JoinRepartitioner:
     """Sends stream records to the partition that owns their join key."""
 
-    def __init__(self, plan: JoinPlan, source: tuple[int, int], targets: int, policy: ErrorPolicy) -> None:
+    def __init__(self, plan: JoinPlan, sources: int, targets: int, policy: ErrorPolicy, handover: Handover) -> None:
         self._plan = plan
         self._write = policy.write
-        self._partition = source[0] % targets
+        self._targets = targets
         later = [step.what for _, step in steps([plan.step])]
         groups = [what.group for what in later if isinstance(what, AggregationNode)]
         step_ms = IDLE_STEP_MS if any(isinstance(what, InputNode) for what in later) else _HISTORY_STEP_MS
-        self._times = StreamTimeBroadcaster(
-            plan.repartition, source, targets, groups, policy.write, policy.clock, step_ms
-        )
+        self._times = StreamTimeBroadcaster(plan.repartition, sources, targets, groups, handover, step_ms)
 
-    def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+    def add(self, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
         """Write each record to the repartition topic under its join key, and report the dropped records."""
         form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
@@ -186,7 +200,9 @@ class JoinRepartitioner:
                 )
                 try:
                     if key is None:
-                        self._write(self._plan.repartition, NO_KEY, carried, None, self._partition)
+                        self._write(
+                            self._plan.repartition, NO_KEY, carried, None, owner_at(owners, origin) % self._targets
+                        )
                     else:
                         self._write(self._plan.repartition, key, carried)
                 except Unwritable as error:
@@ -201,5 +217,5 @@ class JoinRepartitioner:
         keys = join_keys(batch, on)
         return batch.having(with_keys(batch.frame, keys))
 
-    def commit(self, progress: TimeProgress, now_ms: int) -> None:
-        self._times.broadcast(progress, now_ms)
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:  # noqa: ARG002
+        self._times.broadcast(progress)

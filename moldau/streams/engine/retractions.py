@@ -15,7 +15,7 @@ value.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any
 
@@ -50,7 +50,9 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.error_handling import DroppedRecords
+from moldau.streams.engine.owners import Owners
 from moldau.streams.engine.removed_rows import TARGET, has_table_keys
+from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.async_results import decoded_results
 from moldau.streams.operators.operator import VALUE
@@ -67,26 +69,13 @@ _KINDS = dict.fromkeys((KEY, ROW_KEY, ROW_HEADERS), FieldType.BYTES) | {ROW_TIME
 Record = dict[str, Any]
 
 
-class SentResults:
-    """Stores the results that a task has sent to a later step (the receiver). They are needed for retractions.
-
-    Call `restore` first.
-    """
+class SentStore:
+    """One partition of the stored results. Call `restore` first."""
 
     def __init__(self, plan: SentPlan, changelog: ChangelogWriter, memory: MemoryBudget) -> None:
-        """Create a store for the rows sent to a later step. The stored rows are needed for retractions."""
-        self.plan, self._changelog = plan, changelog
+        self._changelog = changelog
         self.store = KeyedStore(memory)
         self.results = RowResults(self.store, plan.path[0])
-        self._value, what = plan.path[-2].value, plan.path[-1].what
-        self._serde = ValueSerde(self._value)
-        self._is_input = isinstance(what, InputNode)
-        self._fields: list[str] = []
-        self._stores_values = not has_table_keys(plan.path[-2])  # a tombstone needs no value
-        if isinstance(what, InputNode):
-            self._fields = sorted({*(what.fields or ()), *(name for expr in what.by for name in fields_of(expr))})
-            self._stores_values = what.fields is None
-        self.held: list[tuple[pl.DataFrame, list[Any], list[Record]]] = []
 
     def restore(self, log: Changelog) -> None:
         """Load the snapshot, if there is one, and the changelog after it."""
@@ -108,6 +97,53 @@ class SentResults:
         """Record that the changelog was written up to and including `offset`."""
         self.offset = offset + 1
 
+
+class SentResults:
+    """Stores the results that a stage has sent to a later step (the receiver). They are needed for retractions."""
+
+    def __init__(self, plan: SentPlan) -> None:
+        self.plan = plan
+        self.stores: dict[int, SentStore] = {}  # by partition
+        self._value, what = plan.path[-2].value, plan.path[-1].what
+        self._serde = ValueSerde(self._value)
+        self._is_input = isinstance(what, InputNode)
+        self._fields: list[str] = []
+        self._stores_values = not has_table_keys(plan.path[-2])  # a tombstone needs no value
+        if isinstance(what, InputNode):
+            self._fields = sorted({*(what.fields or ()), *(name for expr in what.by for name in fields_of(expr))})
+            self._stores_values = what.fields is None
+        self.held: list[tuple[pl.DataFrame, list[Any], list[Record]]] = []
+
+    def commit(self, progress: Mapping[int, TimeProgress]) -> None:
+        for partition in progress.keys() & self.stores.keys():
+            self.stores[partition].commit(progress[partition].shown)
+
+    def ids(self, batch: ColumnBatch) -> list[bytes]:
+        """Return the store key of each row that the stateful step has emitted."""
+        return next(iter(self.stores.values())).results.ids(batch)
+
+    def known(self, ids: Sequence[bytes], kinds: Sequence[int], owners: Owners) -> set[int]:
+        """Return the indexes of the retractions whose rows have a stored result."""
+        if isinstance(owners, int):
+            return self.stores[owners].results.known(ids, kinds)
+        return {
+            indexes[at]
+            for partition, indexes in _indexes_by_partition(owners).items()
+            for at in self.stores[partition].results.known(_picked(ids, indexes), _picked(kinds, indexes))
+        }
+
+    def _replace(
+        self, ids: Sequence[bytes], results: Sequence[bytes | None], times: Sequence[int], owners: Owners
+    ) -> dict[int, bytes]:
+        """Apply `RowResults.exchange` to the store of each row's partition."""
+        if isinstance(owners, int):
+            return self.stores[owners].results.exchange(ids, results, times)
+        removed = {}
+        for partition, indexes in _indexes_by_partition(owners).items():
+            changes = _picked(ids, indexes), _picked(results, indexes), _picked(times, indexes)
+            removed |= {indexes[at]: old for at, old in self.stores[partition].results.exchange(*changes).items()}
+        return removed
+
     def hold(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Buffer the records that are bound for the receiving step, until `release` is called."""
         self.held += rejections.attempt(batch, self._prepared)
@@ -128,7 +164,7 @@ class SentResults:
                 record[name] = cell
         return select_columns(frame, [*internal_columns(frame), *self._fields]), values, records
 
-    def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
+    def release(self, changes: pl.DataFrame, ids: Sequence[bytes], owners: Owners) -> ColumnBatch:
         """Empty the buffer filled by `hold()`, and return the batch for the receiving step.
 
         For each new row, the batch has the buffered records. These records are also stored, so that they can be
@@ -141,7 +177,7 @@ class SentResults:
         frame = pl.concat([piece for piece, _, _ in held] or [changes.clear()], how="diagonal_relaxed")
         values = [value for _, piece, _ in held for value in piece]
         records = [record for _, _, piece in held for record in piece]
-        kept, indexes, records = self._exchange(changes, ids, frame, records)
+        kept, indexes, records = self._exchange(changes, ids, owners, frame, records)
         result = take_rows(set_columns(frame, [row_numbers(ROW, len(values))]), kept)
         if records:
             if indexes.min() >= frame.height:
@@ -156,7 +192,12 @@ class SentResults:
         return ColumnBatch(drop_columns(result, SAME_VALUE), self._value, values)
 
     def _exchange(
-        self, changes: pl.DataFrame, ids: Sequence[bytes], frame: pl.DataFrame, records: Sequence[Record]
+        self,
+        changes: pl.DataFrame,
+        ids: Sequence[bytes],
+        owners: Owners,
+        frame: pl.DataFrame,
+        records: Sequence[Record],
     ) -> tuple[Numbers, Numbers, list[Record]]:
         """Store the results of new rows, and take the results of retracted rows out of the store.
 
@@ -180,7 +221,7 @@ class SentResults:
             elif kind > 0:
                 result.append(records[index])
         encoded = [None if result is None else encode(result) for result in results]
-        removed = self.results.exchange(ids, encoded, changes[STREAM_TIME].to_list())
+        removed = self._replace(ids, encoded, changes[STREAM_TIME].to_list(), owners)
         olds = list(map(decode, removed.values()))
         old_origins = np.repeat(np.fromiter(removed, np.int64), list(map(len, olds)))
         indexes, is_kept = old_origins + len(records), np.ones(len(records), np.bool_)
@@ -219,3 +260,14 @@ class SentResults:
         stored = [record.get(VALUE, b"null") for record in records]
         is_json = self._is_input and self._value.type not in (str, bytes)
         return list(map(msgspec.Raw, stored)) if is_json else decoded_results(self._serde, stored)
+
+
+def _indexes_by_partition(owners: Numbers) -> dict[int, list[int]]:
+    indexes = defaultdict(list)
+    for index, partition in enumerate(owners.tolist()):
+        indexes[partition].append(index)
+    return indexes
+
+
+def _picked(values: Sequence[Any], indexes: Sequence[int]) -> list[Any]:
+    return [values[index] for index in indexes]

@@ -1,9 +1,9 @@
-"""Sends the records of one input of an operator, and its progress, to the operator's repartition topic."""
+"""Sends the records of one input of an operator, and their progress, to the partitions that own their keys."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 import numpy as np
@@ -20,16 +20,19 @@ from moldau.streams.columnar.batch import (
     STREAM_TIME,
     TIME,
     ColumnBatch,
-    concat_rows,
     internal_columns,
 )
+from moldau.streams.columnar.binary import are_null
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
-from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.clock_filters import ClockFilterNode
+from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import InputPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -37,8 +40,9 @@ from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, MatchNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, MapNode
+from moldau.streams.dsl.topology import AggregationNode, MapNode, TopologyNode
 from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.error_handling import (
     NULL_KEY,
     DroppedRecords,
@@ -47,33 +51,49 @@ from moldau.streams.engine.error_handling import (
     Places,
     reported_row,
 )
-from moldau.streams.engine.repartition import idle_step_ms
+from moldau.streams.engine.handover import Handover
+from moldau.streams.engine.owners import Owners, concat_owned, owner_at, owners_of, split_rows
+from moldau.streams.engine.progress_reports import ProgressReporter
 from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress
+from moldau.streams.engine.stream_time import FUTURE, TimeProgress
 from moldau.streams.errors import Unwritable
-from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.operators.combinations import combination_of
+from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, Sender
 from moldau.streams.operators.over.candidates import candidate_filter_of
 from moldau.streams.state.formats import shuffle_format
-from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
+from moldau.streams.state.formats.shuffle_format import ShuffleChunk
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
 _BUFFERED_BYTES = 2 << 20  # send the buffer at this size, while it is still in the CPU cache
 
 
-class ShuffleWriter:
-    """Sends one task's rows and progress to an operator's repartition topic, partitioned by key.
+# These operators treat all senders of an input alike, so their rows need not be split by sender.
+_IGNORE_SENDERS = (
+    AsofJoinNode,
+    AsyncNode,
+    ClockFilterNode,
+    DynamicWindowNode,
+    OverNode,
+    RecentResultsNode,
+    StreamJoinNode,
+)
 
-    `source` is the task's partition and the number of such partitions. `target` is the repartition topic and its
-    partition count.
+
+class ShuffleWriter:
+    """Sends rows and progress to an operator, partitioned by key. `Handover` decides whether they stay in memory.
+
+    A sender is a partition of the stage before the operator, and `senders` is their number. `target` is the repartition
+    topic and its partition count.
     """
 
-    def __init__(self, plan: InputPlan, source: tuple[int, int], target: tuple[str, int], policy: ErrorPolicy) -> None:
+    def __init__(
+        self, plan: InputPlan, senders: int, target: tuple[str, int], policy: ErrorPolicy, handover: Handover
+    ) -> None:
         self._what = plan.what
-        self._partition, self._partitions = source
         self._topic, self._targets = target
-        self._write = policy.write
+        self._handover = handover
+        self._reporter = ProgressReporter(plan, senders, target, policy.clock, handover)
         self._policy = policy
-        self._clock = policy.clock
         value = plan.step.value
         self._keys = ColumnReader({f"\0by_{index}": expr for index, expr in enumerate(plan.what.by)}, value.schema)
         self._sent_fields = plan.what.fields
@@ -90,24 +110,26 @@ class ShuffleWriter:
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
-        self._new: list[pl.DataFrame] = []
+        self._new: list[tuple[pl.DataFrame, Owners]] = []  # rows, with their senders
         self._new_bytes = 0
-        self._has_rows = False  # whether rows were added in this transaction
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
         self._is_timeless = (
             isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
         )
-        self._sent: TimeProgress | None = None
-        self._sent_round = 0
         operator = plan.what.operator
         self.operator_name = operator.label
         self.is_relay = isinstance(operator.what, TopicVersionsNode) and operator.what.is_relayed
         self._source = plan.source
-        self._reports_offsets = bool(plan.tracked_topics)
-        self._offsets: Offsets = {}
-        self._sent_offsets: Offsets = {}
+        self.reports_offsets = bool(plan.tracked_topics)
+        self._names_senders = self.reports_offsets or self._ranks is not None or _tells_senders_apart(node)
 
-    def add(self, batch: ColumnBatch, rejections: DroppedRecords, locate: Callable[[Places], list[pl.Series]]) -> None:
+    def add(
+        self,
+        batch: ColumnBatch,
+        rejections: DroppedRecords,
+        owners: Owners,
+        locate: Callable[[Places], list[pl.Series]],
+    ) -> None:
         """Buffer a batch's rows for sending, and report the rows that are dropped.
 
         `locate` returns the columns TOPIC, PARTITION and OFFSET for the given indexes of input records.
@@ -120,48 +142,47 @@ class ShuffleWriter:
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
                 frame = frame.drop_nulls(GROUP_KEY)
             if frame[STREAM_TIME].max() == FUTURE:
-                frame = self._without_future(frame, rejections)
+                by_sender = split_rows(frame, owners_of(frame, owners))
+                frame = pl.concat(self._without_future(rows, sender, rejections) for sender, rows in by_sender)
             if frame.height:
                 places = locate(frame[ORIGIN].to_numpy()) if self._sends_places else []
-                self.add_rows(drop_columns(set_columns(frame, places), ROW, ORIGIN))
+                self.add_rows(drop_columns(set_columns(frame, places), ROW, ORIGIN), owners_of(frame, owners))
 
-    def add_rows(self, frame: pl.DataFrame) -> None:
+    def add_rows(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Buffer rows that already have the operator's input columns. Send the buffer if it is full."""
-        self._new.append(frame)
+        self._new.append((frame, senders))
         self._new_bytes += int(frame.estimated_size())
-        self._has_rows = True
         if self._new_bytes >= _BUFFERED_BYTES and self._ranks is None:
-            self._send(self._take_new())
+            self._flush({})
 
-    def reached(self, offset: int) -> None:
-        """Record that this source task has processed all records before `offset`."""
-        self.include({(self._source, self._partition): offset})
+    def reached(self, sender: int, offset: int) -> None:
+        """Record that all records before `offset` in a source partition were processed."""
+        self.include(sender, {(self._source, sender): offset})
 
-    def include(self, offsets: Offsets) -> None:
-        """Record that the added rows reflect all source records before these offsets."""
-        if self._reports_offsets:
-            self._offsets = offsets
+    def include(self, sender: int, offsets: Offsets) -> None:
+        """Record that a sender's rows reflect all source records before these offsets."""
+        if self.reports_offsets:
+            self._reporter.include(sender, offsets)
 
-    def _take_new(self) -> pl.DataFrame:
-        """Empty the buffer, and return its rows as one frame."""
-        new, self._new, self._new_bytes = self._new, [], 0
-        return new[0] if len(new) == 1 else concat_rows(new)
-
-    def commit(self, progress: TimeProgress, now_ms: int) -> None:
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:  # noqa: ARG002
         """Send the buffered rows, and then tell all target partitions about any new progress."""
         if self._is_timeless:
-            progress = TimeProgress(idle=True, read_ms=progress.read_ms)
+            progress = {sender: _timeless(time.read_ms) for sender, time in progress.items()}
         if self._new:
-            frame = self._take_new()
-            self._send(frame if self._ranks is None else self._ranks.candidates(frame, self._sent, progress))
-        if self._has_rows or self._offsets != self._sent_offsets or self._is_news(progress, now_ms):
-            self._sent, self._sent_round, self._has_rows = progress, self._clock.repeat_round(now_ms), False
-            self._sent_offsets = self._offsets
-            offsets = [(*place, offset) for place, offset in self._offsets.items()]
-            message = ShuffleProgress(self._what.index, self._partition, self._partitions, progress[:4], offsets)
-            message.read_ms = None if progress.read_ms == UNKNOWN else progress.read_ms
-            for target in range(self._targets):
-                self._write(self._topic, None, shuffle_format.encode(message), None, target)
+            self._flush(progress)
+        self._reporter.report(progress)
+
+    def _flush(self, progress: Mapping[int, TimeProgress]) -> None:
+        """Send the buffered rows. `progress` is needed only to drop the rows that cannot be among the top N."""
+        frame, senders = concat_owned(self._new)
+        self._new, self._new_bytes = [], 0
+        if not self._names_senders:
+            self._send(frame, senders)
+            return
+        for sender, rows in split_rows(frame, senders):
+            if self._ranks is not None:
+                rows = self._ranks.candidates(rows, self._reporter.sent.get(sender), progress[sender])
+            self._send(rows, sender)
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         """Return the columns to send for a batch: its group keys, and either the needed fields or whole values."""
@@ -186,7 +207,7 @@ class ShuffleWriter:
             self._check(values.drop_nulls().to_list())
         return values
 
-    def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:
+    def _without_future(self, frame: pl.DataFrame, sender: int, rejections: DroppedRecords) -> pl.DataFrame:
         """Handle the rows whose timestamps are too far in the future.
 
         If the operator depends on time, these rows are dropped. Otherwise they are kept, with a corrected stream time.
@@ -197,22 +218,28 @@ class ShuffleWriter:
             return frame.filter(~is_future)
         # Give a future row the stream time of the previous row, so that it does not advance the time.
         known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()
-        return frame.with_columns(known.fill_null(0 if self._sent is None else max(self._sent.shown, 0)))
+        return frame.with_columns(known.fill_null(max(self._reporter.sent.get(sender, TimeProgress()).shown, 0)))
 
-    def _send(self, frame: pl.DataFrame) -> None:
-        """Split rows by their target partitions, and write them in chunks."""
-        keys = frame[GROUP_KEY]
-        targets = partitions_of(keys.fill_null(b"") if keys.null_count() else keys, self._targets)
-        if keys.null_count():
-            targets[keys.is_null().to_numpy()] = self._partition % self._targets
-        counts = np.bincount(targets, minlength=self._targets)
-        ordered = frame if counts.max() == frame.height else take_rows(frame, sort_order(targets))
-        rows = max(1, CHUNK_BYTES * 7 // 8 // shuffle_format.row_bytes(frame))
-        for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True)):
-            for start in range(end - count, end, rows):
-                self._send_chunk(ordered[start : min(start + rows, end)], target)
+    def _send(self, frame: pl.DataFrame, senders: Owners) -> None:
+        """Send rows to the partitions of their keys. Rows of several senders are sent in the first one's name."""
+        self._send_to(frame, self._targets_of(frame[GROUP_KEY], senders), owner_at(senders, 0))
 
-    def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
+    def _targets_of(self, keys: pl.Series, senders: Owners) -> Owners:
+        """Return the partition of each key. A row without a key stays in its sender's partition."""
+        if self._targets == 1:
+            return 0
+        if not keys.null_count():
+            return partitions_of(keys, self._targets)
+        return np.where(are_null(keys), senders % self._targets, partitions_of(keys.fill_null(b""), self._targets))
+
+    def _send_to(self, frame: pl.DataFrame, targets: Owners, sender: int) -> None:
+        """Hand rows over in memory where possible, and write the others in chunks."""
+        for target, rows in self._handover.deliver(self._topic, frame, targets, Sender(self._what.index, sender)):
+            self._reporter.due.add(sender)
+            for chunk in rows.iter_slices(max(1, CHUNK_BYTES * 7 // 8 // shuffle_format.row_bytes(rows))):
+                self._write_chunk(chunk, target, sender)
+
+    def _write_chunk(self, frame: pl.DataFrame, target: int, sender: int) -> None:
         """Write rows as one record.
 
         If the record is too large or is rejected, send each half of the rows separately. A single rejected row is
@@ -220,29 +247,29 @@ class ShuffleWriter:
         """
         data = shuffle_format.frame_to_bytes(frame)
         if len(data) <= CHUNK_BYTES or frame.height == 1:
-            chunk = shuffle_format.encode(ShuffleChunk(self._what.index, self._partition, data))
+            chunk = shuffle_format.encode(ShuffleChunk(self._what.index, sender, data))
             try:
-                self._write(self._topic, None, chunk, None, target)
+                self._handover.write(self._topic, None, chunk, target)
                 return
             except Unwritable as error:
                 if frame.height == 1:
-                    self._policy.fail(original_record(reported_row(frame, 0), self._topic, self._partition), error)
+                    self._policy.fail(original_record(reported_row(frame, 0), self._topic, sender), error)
                     return
-        self._send_chunk(frame[: frame.height // 2], target)
-        self._send_chunk(frame[frame.height // 2 :], target)
+        self._write_chunk(frame[: frame.height // 2], target, sender)
+        self._write_chunk(frame[frame.height // 2 :], target, sender)
 
-    def _is_news(self, progress: TimeProgress, now_ms: int) -> bool:
-        """Return whether the progress must be sent, because it has changed enough or a repeat is due."""
-        sent = self._sent
-        if sent is None:
-            return progress != TimeProgress()
-        is_repeat_due = self._sent_round != self._clock.repeat_round(now_ms)
-        if is_repeat_due or progress._replace(closing=0) != sent._replace(closing=0):
-            return True
-        # Small changes of the progress are normally not sent, which saves transactions. With a test's clock, every
-        # change is sent.
-        step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1
-        return abs(progress.closing - sent.closing) >= step_ms
+
+@lru_cache(1)
+def _timeless(read_ms: int) -> TimeProgress:
+    """Return the progress of a table without event time."""
+    return TimeProgress(idle=True, read_ms=read_ms)
+
+
+def _tells_senders_apart(node: TopologyNode) -> bool:
+    """Return whether an operator needs to know the partition that has sent each row."""
+    if isinstance(node, StoredAggregationNode):
+        return node.becomes_final
+    return not isinstance(node, _IGNORE_SENDERS) and combination_of(node) is None
 
 
 def _has_user_values(plan: InputPlan) -> bool:

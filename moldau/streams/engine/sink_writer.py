@@ -37,6 +37,8 @@ RETRACTION = "moldau.retraction"
 # input's schema id from the header instead of the id in the output's value.
 _INPUT_HEADERS = ("__value_schema_id", JSON_STRINGS_HEADER)
 
+Diversion = Callable[..., None]  # takes a row's key before its encoding, and then the arguments of a `RecordWriter`
+
 
 class SinkWriter:
     """Encodes a task's results and writes them to the output topics."""
@@ -45,7 +47,7 @@ class SinkWriter:
         self._write = write
         self._formats = formats
         self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
-        self.partitions: dict[str, int] = {}  # a fixed partition by topic; otherwise the key decides
+        self.ordered: set[str] = set()  # Each task writes to its own partition of these topics.
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
@@ -94,21 +96,29 @@ class SinkWriter:
         return [by_topic[topic] for topic in batch.frame[TARGET]]
 
     def send(
-        self, output: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, *, is_table: bool
+        self,
+        output: SinkNode | RouteNode,
+        batch: ColumnBatch,
+        rejections: DroppedRecords,
+        *,
+        is_table: bool,
+        partition: int = -1,
+        divert: Diversion | None = None,
     ) -> None:
         """Write each record to its output topic. If the topic varies by record, it is in the column TARGET.
 
         With `is_table`, a value that cannot be written is replaced by a tombstone. Otherwise the topic would keep the
-        key's outdated value.
+        key's outdated value. `divert` gets the finished records instead of the topic.
         """
-        frame, write = batch.frame, self._writer(output)
+        frame = batch.frame
+        write = self._writer(output, self._write) if divert is None else partial(self._divert, output, divert)
         topics: Iterable[str]
         if isinstance(output, SinkNode):
             topics, encode = repeat(output.topic), self._formats.encoder(output)
-            tombstones, partition = self._tombstones.get(output), self.partitions.get(output.topic, -1)
+            tombstones = self._tombstones.get(output)
         else:
             topics, encode = frame[TARGET].to_list(), self._formats.new_encoder("", output.format, batch.value)
-            tombstones, partition = None, -1
+            tombstones = None
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
         keys, times, written = frame[KEY].to_list(), frame[TIME].to_list(), 0
@@ -142,19 +152,25 @@ class SinkWriter:
                     with suppress(Unwritable, ValueError):
                         write(topic, key, None, time, -1, None)
 
-    def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:
+    def _divert(
+        self, output: SinkNode | RouteNode, divert: Diversion, topic: str, key: bytes | None, *record: Any
+    ) -> None:
+        self._writer(output, partial(divert, key))(topic, key, *record)
+
+    def _writer(self, output: SinkNode | RouteNode, write: Callable[..., None]) -> Callable[..., None]:
         """Return the write function for an output.
 
         The function also encodes the keys, and adds a header that lists the JSON columns whose values are strings.
         """
-        write: Callable[..., None] = self._write
         if output.key_format is not None:
-            write = partial(self._write_with_key_format, output.key_format, output.key_type)
+            write = partial(self._write_with_key_format, write, output.key_format, output.key_type)
         columns = self._formats.json_columns(output) if isinstance(output, SinkNode) else ()
         return _marking_json_strings(write, columns) if columns else write
 
-    def _write_with_key_format(self, form: str, key_type: Any, topic: str, key: bytes | None, *record: Any) -> None:
-        self._write(topic, None if key is None else self._formats.key_encoder(topic, form, key_type)(key), *record)
+    def _write_with_key_format(
+        self, write: Callable[..., None], form: str, key_type: Any, topic: str, key: bytes | None, *record: Any
+    ) -> None:
+        write(topic, None if key is None else self._formats.key_encoder(topic, form, key_type)(key), *record)
 
     def _send_tombstone(
         self, output: SinkNode | RouteNode, topic: str, origin: int, rejections: DroppedRecords
@@ -163,7 +179,7 @@ class SinkWriter:
         record = rejections.original(origin)
         time = record.timestamp if (record.timestamp or 0) >= 0 else None
         try:
-            self._writer(output)(topic, record.key, None, time, -1, _headers(record.headers))
+            self._writer(output, self._write)(topic, record.key, None, time, -1, _headers(record.headers))
         except WriteFailed:
             raise
         except Exception as error:  # noqa: BLE001 - the broker will never accept it

@@ -65,6 +65,8 @@ from moldau.streams.dsl.topology import (
     needs_retractions,
 )
 from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
+from moldau.streams.engine.outputs.table_output import TableOutput
+from moldau.streams.engine.owners import Owners, split_batch
 from moldau.streams.engine.removed_rows import (
     TARGET,
     for_topics,
@@ -91,6 +93,8 @@ class StepRunner:
         self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
     ) -> None:
         self.sinks = SinkWriter(write, formats)
+        self.owners: Owners = 0  # the partitions of the current batch's input records
+        self.output: TableOutput | None = None  # If set, it collects the rows of table outputs until the commit.
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
@@ -116,13 +120,13 @@ class StepRunner:
 
         The steps in `self.sent` get their input only at the end: the new records together with the retractions.
         """
-        stores = [sent.results for sent in self.sent.values()]
-        ids, signs = stores[0].ids(batch), cells(batch.frame, CHANGE, 1)
-        self._stored_origins = set.intersection(*(store.known(ids, signs) for store in stores))
+        receivers = list(self.sent.values())
+        ids, signs = receivers[0].ids(batch), cells(batch.frame, CHANGE, 1)
+        self._stored_origins = set.intersection(*(sent.known(ids, signs, self.owners) for sent in receivers))
         self._run(root, batch, rejections)
         rejections.replaced = set()
         for receiver, sent in self.sent.items():
-            released = sent.release(batch.frame, ids)
+            released = sent.release(batch.frame, ids, self.owners)
             if admitted := self.replay(receiver, released) if released and self.replay else released:
                 self._deliver(sent.plan.path[-2], receiver, admitted, rejections)
 
@@ -133,7 +137,7 @@ class StepRunner:
         for following in step.next:
             # A user's function may mutate its values, so each branch gets a copy. The last branch needs no copy, unless
             # an earlier branch is still buffering the values.
-            is_held = len(step.next) > 1 and any(sent.held for sent in self.sent.values())
+            is_held = len(step.next) > 1 and (self.output is not None or any(sent.held for sent in self.sent.values()))
             needs_copy = (is_held or following is not step.next[-1]) and calls_functions(following)
             for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
                 self._apply(step, following, piece, rejections)
@@ -175,11 +179,21 @@ class StepRunner:
             batch, sinks = for_topics(batch, step), {sink.topic: sink for sink in _sinks_of(receiver)}
             for topic in batch.frame[TARGET].unique(maintain_order=True):  # each topic has its own schema
                 routed = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
-                self.sinks.send(sinks[topic], routed, rejections, is_table=step.is_table)
+                self._write(step, sinks[topic], routed, rejections)
         elif isinstance(what, SinkNode | RouteNode):
-            self.sinks.send(what, for_topics(batch, step), rejections, is_table=step.is_table)
+            self._write(step, what, for_topics(batch, step), rejections)
         else:
             self._forward(receiver, _handed_over(_settled(batch, step), receiver), rejections)
+
+    def _write(self, step: Step, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Write the output of `step` to its topics. A consistent table is written at the end of the commit."""
+        if self.output is not None and step.is_table:
+            self.output.add(sink, batch, rejections, self.owners)
+        elif isinstance(sink, SinkNode) and sink.topic in self.sinks.ordered:
+            for partition, rows in split_batch(batch, self.owners):
+                self.sinks.send(sink, rows, rejections, is_table=step.is_table, partition=partition)
+        else:
+            self.sinks.send(sink, batch, rejections, is_table=step.is_table)
 
     def _outputs(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         """Yield the output batches of a stateless step. If records fail, the input may be split into several."""

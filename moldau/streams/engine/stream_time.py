@@ -60,6 +60,7 @@ class EngineClock:
     size_limit: SizeLimit = field(default_factory=SizeLimit)
     rebalances: int = 0
     is_replay: bool = False  # true during a rebuild
+    checks_timers: bool = True  # whether this commit also runs the stages that have no new input
 
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.

@@ -39,9 +39,11 @@ class TableRelay:
         for name, shuffle in self._shuffles.items():
             if self.positions[name] is not None:
                 keys = frame[GROUP_KEY].unique(maintain_order=True).to_list()
-                _send_stored(shuffle, zip(keys, self._context.store.get_many(keys), strict=True))
+                _send_stored(
+                    shuffle, zip(keys, self._context.store.get_many(keys), strict=True), self._context.partition
+                )
             headers = [HEADERS] if self._sends_headers and HEADERS in frame.columns else []
-            shuffle.add_rows(frame[[GROUP_KEY, VALUE, TIME, STREAM_TIME, *headers]])
+            shuffle.add_rows(frame[[GROUP_KEY, VALUE, TIME, STREAM_TIME, *headers]], self._context.partition)
 
     def advance(self) -> None:
         """Send as many of the remaining stored rows as this commit has time for."""
@@ -55,13 +57,15 @@ class TableRelay:
             return 0
         rows = list(islice(self._context.store.range(position), most))
         self.positions[name] = rows[-1][0] + b"\0" if len(rows) == most else None
-        _send_stored(self._shuffles[name], rows)
+        _send_stored(self._shuffles[name], rows, self._context.partition)
         return len(rows)
 
 
-def _send_stored(shuffle: ShuffleWriter, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
+def _send_stored(shuffle: ShuffleWriter, rows: Iterable[tuple[bytes, bytes | None]], sender: int) -> None:
     """Send stored rows with the earliest possible time, so that they precede all later versions."""
     if present := [row for row in rows if row[1] is not None]:
         frame = pl.DataFrame(present, {GROUP_KEY: pl.Binary, VALUE: pl.Binary}, orient="row")
         time = pl.lit(BEGINNING, pl.Int64)
-        shuffle.add_rows(frame.with_columns(time.alias(TIME), time.alias(STREAM_TIME), pl.lit(True).alias(STORED)))
+        shuffle.add_rows(
+            frame.with_columns(time.alias(TIME), time.alias(STREAM_TIME), pl.lit(True).alias(STORED)), sender
+        )

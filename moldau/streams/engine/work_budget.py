@@ -7,7 +7,8 @@ import sys
 import time
 from collections.abc import Callable
 
-WORK_S = 1.0  # the time that all operators together may work in one commit
+WORK_S = 1.0  # the time that one stage may work in a commit
+_STAGES_MAX = 3  # Once a commit has used the time of this many stages, each further stage gets only one piece.
 # The row limit per commit when memory is low. It is needed because uncommitted changes cannot spill to disk.
 _TIGHT_ROWS = 1 << 15
 _PIECE_S = 0.3
@@ -31,13 +32,21 @@ class WorkBudget:
         self._left_rows = sys.maxsize
         self.calling_rows = _LARGEST_CALLING_PIECE
         self._has_called = False
+        self._is_tight = False
+        self._spent_s = 0.0
 
     def begin(self, *, is_tight: bool = False) -> None:
         """Reset the budget for a new commit. If memory is tight, the number of rows is limited too."""
-        self._left_rows = _TIGHT_ROWS if is_tight else sys.maxsize
-        self._left_s = WORK_S
+        self._is_tight = is_tight
+        self._spent_s = 0.0
+        self.begin_stage()
         if self._has_called:
             self.calling_rows, self._has_called = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE), False
+
+    def begin_stage(self) -> None:
+        """Give the next stage its share, so that a backlog in one stage cannot starve the later stages."""
+        self._left_rows = _TIGHT_ROWS if self._is_tight else sys.maxsize
+        self._left_s = WORK_S if self._spent_s < _STAGES_MAX * WORK_S else min(WORK_S, _PIECE_S)
 
     @property
     def has_time(self) -> bool:
@@ -67,7 +76,9 @@ class WorkBudget:
 
         following = self.run(counted, rows, calls_functions=calls_functions)
         if following is not None:
-            self._left_s = self.deadline_s - self.seconds()
+            left_s = self.deadline_s - self.seconds()
+            self._spent_s += self._left_s - left_s
+            self._left_s = left_s
         return following
 
     def run(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:

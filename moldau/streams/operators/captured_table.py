@@ -55,6 +55,11 @@ class CapturedTable(StoredTable):
         self._number = 0  # that event's position in its frame
         self._waiting_since_ms: int | None = None
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a truncate or the end of a snapshot waits for the events of other partitions."""
+        return self._alignment.is_holding or self._rows.lacks_rows
+
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         if not self._alignment.holds(sender.partition, frame):
             self._frames.append(frame)

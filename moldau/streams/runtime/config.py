@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from moldau.client.config import Connection
 from moldau.core.base.options import LONG_MAX, option, parse, table
 from moldau.serialization.settings import is_serializer_setting
+from moldau.streams.dsl.consistency import OUTPUT_BYTES_SETTING, STEP_OUTPUT_BYTES
 from moldau.streams.runtime.start_position import SETTING, check_start
 from moldau.worker.listener import ListenerSecurity
 
@@ -63,6 +64,14 @@ class StreamsConfig:
         at_least=0,
         at_most=LONG_MAX,
         doc="The memory for all state stores, shared among `--processes`. Excess state spills to `state.dir`.",
+    )
+    step_output_bytes: int = option(
+        OUTPUT_BYTES_SETTING,
+        STEP_OUTPUT_BYTES,
+        at_least=1,
+        at_most=LONG_MAX,
+        doc="The largest change of views that is held back and then written in one commit. A row counts 200 bytes "
+        "more than its size.",
     )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",

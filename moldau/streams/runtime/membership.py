@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 from typing import Any, Protocol
 
@@ -142,10 +142,22 @@ class GroupMembership:
         """
         return bool(self._assignor.anchor and self.open) and time.monotonic() >= self._renew_s
 
-    def committed(self, positions: Iterable[TopicPartition]) -> None:
+    def to_commit(self, changed: set[Partition]) -> set[Partition]:
+        """Return the partitions whose offsets a transaction must include, given those that have changed.
+
+        Any task may have written, and its next owner must wait for the transaction. That owner waits for the offsets of
+        all its partitions, which include the anchor's partition with the task's number.
+        """
+        anchor = self._assignor.anchor
+        if not anchor or self.must_renew_offsets or len(self.open) < len(self._owned):
+            return self.open
+        return self.open & changed.union((anchor, number) for number in range(self._engine.partitions[anchor]))
+
+    def committed(self, positions: Collection[TopicPartition]) -> None:
         """Remember the offsets that were just committed."""
         self._stored_offsets |= {(entry.topic, entry.partition): entry.offset for entry in positions}
-        self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
+        if len(positions) == len(self.open):
+            self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
 
     def fetch_committed(self, place: Partition) -> int:
         """Fetch the group's current offset for a partition. Raise KafkaException if the request fails."""

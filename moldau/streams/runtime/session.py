@@ -9,9 +9,10 @@ exactly once, even if a process is killed.
 from __future__ import annotations
 
 import logging
+import sys
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -22,14 +23,23 @@ from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.columnar.records import RecordColumns, columns, columns_without_kernels
+from moldau.streams.columnar.records import (
+    RecordColumns,
+    columns,
+    columns_without_kernels,
+    merged_columns,
+    record_count,
+)
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS
+from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.engine.owners import Owners, runs
 from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
+from moldau.streams.runtime.bypassed_topics import BypassedTopics
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.membership import GroupMembership
@@ -62,6 +72,7 @@ _FETCH_BYTES, _PIECE_BYTES, _GUESSED_BYTES = 8_000_000, 24 << 20, 1024
 # Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
 # slow.
 _TABLE_FETCH_BYTES, _TABLE_PIECE_BYTES = 4 << 20, 8 << 20
+_MERGED_RECORDS = 1 << 13  # The records of several partitions are fed as one piece up to this number.
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
@@ -121,15 +132,18 @@ class WorkerSession:
         self._parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
         # The records of the first entry in `_parts` that the engine has not received yet.
         self._rest: RecordColumns | None = None
-        self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
+        self._piece: dict[str, int] = {}  # by topic: how many records to pass to the engine at once
         self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
         self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
         self._has_functions = False
         # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
         self._records_before_kernels = KERNEL_RECORDS
+        self._follows_clock = any(isinstance(step.what, ClockFilterNode) for step in worker.plan.steps)
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
         self._barrier: TableBarrier
+        self._bypassed: BypassedTopics
+        self._fetched_s = 0.0  # when the latest records arrived
         self._input_end: InputEnd
         self._end_check_s = time.monotonic() + ONCE_IDLE_S
         self._has_passed_end = False
@@ -180,21 +194,27 @@ class WorkerSession:
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         self._input_end = InputEnd(self._worker.connection, engine)
+        self._bypassed = BypassedTopics(self._worker.connection, engine, self._reader)
         clean = False
         try:
             self.writer.open(known_topic=next(iter(engine.plan.inputs), ""))
             self._global_tables.load(self._worker.stopping)
             self.group.subscribe(engine)
             due = quiet_until_s = time.monotonic()
+            is_busy = False
             while not self._worker.stopping.is_requested and not self._certificates.is_outdated():
                 self.group.poll()
                 self._global_tables.read()
+                if self._is_live() and (is_busy or self._fed):
+                    time.sleep(min(max(due - time.monotonic(), 0), _QUIET_READ_S))
                 rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
                 self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
                 is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
+                is_due = is_due and not self._is_feeding_live_input()
                 is_due = is_due or (self._ends_itself and self._is_drained() and not self._awaits_own_writes())
                 if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
-                    began_s = time.monotonic()
+                    began_s = self._fetched_s if self._fed and self._is_live() else time.monotonic()
+                    began_s = max(began_s, min(due, time.monotonic()))
                     is_busy = self.commit() or not self._is_drained()
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
                     self.pause_backlogged()
@@ -220,9 +240,20 @@ class WorkerSession:
         finally:
             self._end(clean=clean)
 
+    def _is_live(self) -> bool:
+        """Return whether the worker keeps up with its input. It then fetches only once for each commit."""
+        return not self.once and self.group.owns_partitions and self._is_drained()
+
+    def _is_feeding_live_input(self) -> bool:
+        """Return whether a due commit should wait for the rest of a fetch, which would otherwise miss an interval."""
+        return bool(self._parts) and time.monotonic() < self._fetched_s + _READ_S and self._has_fetched_all()
+
+    def _has_fetched_all(self) -> bool:
+        return not self._waiting and len(self._reader.drained()) + len(self._bypassed.parked) >= len(self.group.open)
+
     def _is_drained(self) -> bool:
         """Return whether all known records were fed to the engine, and the engine has no backlog."""
-        has_unfed = self._waiting or self._parts or self._barrier.positions or self._reader.drained() < self.group.open
+        has_unfed = self._parts or self._barrier.positions or not self._has_fetched_all()
         return not (has_unfed or self._engine.has_more_work)
 
     def _awaits_own_writes(self) -> bool:
@@ -274,11 +305,11 @@ class WorkerSession:
 
     def _next_commit_s(self, began_s: float) -> float:
         """Return the monotonic time of the next commit, given the time at which the last commit began."""
-        # With `once`, commit often so that the run ends sooner. A record needs one commit to pass each repartition
-        # topic, and the run ends only after commits that had nothing to do.
+        # With `once`, commit often so that the run ends sooner. The run ends only after commits that had nothing
+        # to do.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
         # While the worker is lagging, wait a full interval, because throughput then matters more than latency.
-        if self._parts or self._reader.drained() < self.group.open:
+        if self._parts or not self._has_fetched_all():
             return time.monotonic() + interval_s
         return max(began_s + interval_s, time.monotonic() + interval_s / 2)
 
@@ -308,13 +339,16 @@ class WorkerSession:
             return
         if self._ends_itself:
             self._reader.limits = self._input_end.limits(self.group.open, self.written)
+        self._prepare_handover()
         ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
         if ready:
             self._reader.seek(ready)
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
         if not self._parts:
             try:
-                parts = self._barrier.passed(self._reader.read(timeout_s))
+                read = self._reader.read if self.once else self._reader.read_current
+                parts = self._barrier.passed(read(timeout_s))
+                self._fetched_s = time.monotonic()
                 self._parts.extend(piece for part in parts for piece in pieces(part, self._piece_records(part[:2])))
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
@@ -337,12 +371,18 @@ class WorkerSession:
         elif self.group.must_renew_offsets:
             self._check_history()  # check now, because committing would erase the signs of a restored backup
 
+    def _prepare_handover(self) -> None:
+        """Find out which repartition topics must be read before the engine can bypass them."""
+        self._waiting |= self._bypassed.take_needed()
+        if not self.writer.in_transaction:
+            self._bypassed.look_up_ends(self._processed)
+
     def _piece_records(self, place: Partition) -> int:
         """Return how many records of a partition may be passed to the engine at once."""
         if not self._engine.memory.is_tight:
             return min(_PIECE_RECORDS, self._piece_bytes // self._record_bytes.get(place[0], _GUESSED_BYTES))
         # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
-        return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
+        return 1 if self._engine.is_repartitioned(place[0]) else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
         """Check for lost offset commits after an interrupted fetch.
@@ -366,47 +406,75 @@ class WorkerSession:
 
     def _feed(self) -> None:
         """Feed the oldest fetched records to the engine, but only as many as user functions can process quickly."""
-        part = self._parts[0]
-        place, records = part[:2], self._rest
+        part, owners = self._parts[0], None
+        place, records, merged = part[:2], self._rest, [part]
         if records is None:
+            merged = self._mergeable()
             if self._records_before_kernels > 0:
-                self._records_before_kernels -= sum(batch.count for batch in part.batches)
+                self._records_before_kernels -= sum(map(record_count, merged))
                 if self._records_before_kernels <= 0 and self._commit_before_compiling():
                     return
             if self._worker.tracer is not None:
                 self.writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
-            records = self._decode(part)
-        size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
-        if self._has_functions and part.position <= self.slow_until.get(place, -1):
-            size = 1  # these records were slow before, so several at once could time out again
+            if len(merged) > 1:
+                records, owners = merged_columns(merged, uses_kernels=self._records_before_kernels <= 0)
+            else:
+                records = self._rest = self._decode(part)
+        size = self._most_records(part)
         piece = records.slice(0, size) if size < len(records) else records
-        if not self._worker.registry.admits(self._engine.schema_ids(*place, piece)):
-            self._rest = records
+        if not self._admits(part.topic, {other.partition for other in merged}, piece):
             return
-        if len(piece) >= BATCH_MIN and part.topic not in self._bulk_topics:
-            self._bulk_topics.add(part.topic)
-            self._rest = records
-            if self._commit_before_compiling():  # a topic's first large piece may need further kernels
-                return
         self._fed = True
         if size < len(records):
-            records, self._rest = piece, records.slice(size, len(records))
+            self._rest = records.slice(size, len(records))
             self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
         else:
             self._rest = None
-            self._parts.popleft()
-        if len(records):
-            self._engine.clock.now_ms = time.time_ns() // 1_000_000
-            if part.topic in self._external_topics:
-                self._read_times.input_ms = self._engine.clock.now_ms
-            began_s = time.monotonic()
-            with self._worker.timeout.working():
-                self._engine.feed(*place, records)
-            took_s = max(time.monotonic() - began_s, 1e-6)
-            if took_s > _SLOW_PIECE_S:
-                self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
-            fitting = int(len(records) * _PIECE_S / took_s)
-            self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
+            for _ in merged:
+                self._parts.popleft()
+        if len(piece):
+            self._process(part.topic, place[1] if owners is None else owners, piece, size)
+
+    def _most_records(self, part: FetchedPartition) -> int:
+        """Return how many records the user's functions may get at once."""
+        if not self._has_functions:
+            return sys.maxsize
+        # Records that were slow before are fed singly, because several at once could time out again.
+        return 1 if part.position <= self.slow_until.get(part[:2], -1) else self._piece.get(part.topic, _FIRST_PIECE)
+
+    def _mergeable(self) -> list[FetchedPartition]:
+        """Return the oldest fetched part, with the following parts of its topic if all of them fit into one piece."""
+        first, merged, count = self._parts[0], [], 0
+        most = min(_MERGED_RECORDS, self._piece_records(first[:2]), self._most_records(first))
+        for part in self._parts if first.topic in self._engine.plan.sources else ():
+            count += record_count(part)
+            if part.topic != first.topic or count > min(most, self._most_records(part)):
+                break
+            merged.append(part)
+        return merged or [first]
+
+    def _admits(self, topic: str, partitions: Iterable[int], piece: RecordColumns) -> bool:
+        """Return whether a piece can be fed now. It may have to wait for schemas, or for a commit."""
+        if not self._worker.registry.admits(self._engine.schema_ids(topic, partitions, piece)):
+            return False
+        if len(piece) >= BATCH_MIN and topic not in self._bulk_topics:
+            self._bulk_topics.add(topic)
+            return not self._commit_before_compiling()  # a topic's first large piece may need further kernels
+        return True
+
+    def _process(self, topic: str, owners: Owners, records: RecordColumns, most: int) -> None:
+        """Feed a piece to the engine, and derive the size of the next piece from the time that it took."""
+        self._engine.clock.now_ms = time.time_ns() // 1_000_000
+        if topic in self._external_topics:
+            self._read_times.input_ms = self._engine.clock.now_ms
+        began_s = time.monotonic()
+        with self._worker.timeout.working():
+            self._engine.feed(topic, owners, records)
+        took_s = max(time.monotonic() - began_s, 1e-6)
+        for partition, _, stop in runs(owners, len(records)) if took_s > _SLOW_PIECE_S else ():
+            last = int(records.offsets[stop - 1])
+            self.slow_until[topic, partition] = max(last, self.slow_until.get((topic, partition), -1))
+        self._piece[topic] = max(1, min(int(len(records) * _PIECE_S / took_s), 4 * most, _LARGEST_PIECE))
 
     def _decode(self, part: FetchedPartition) -> RecordColumns:
         """Decode fetched records into columns, and note their average size."""
@@ -430,41 +498,50 @@ class WorkerSession:
         now_ms = time.time_ns() // 1_000_000
         unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
         reached = {**self._reader.positions, **unfed}
+        advanced = dict(reached.items() - self._processed.items())
+        self._prepare_handover()
         self._engine.reached(reached)
-        ends = dict(self._reader.timed_ends)
-        for place, limit in self._reader.limits.items():  # now() must not pass the records that are left unread
-            ends[place] = limit, max(self._input_end.limits_ms, ends.get(place, (0, 0))[1])
-        for place, read_ms in self._read_times.advance(reached, ends):
-            self._engine.read_until(place, read_ms)
-        for place in self.group.open & self._reader.drained() - unfed.keys():
+        if self._follows_clock:
+            self._report_read_times(reached)
+        for place in self._reader.drained().difference(unfed):
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
         self._engine.clock.now_ms = now_ms
         with self._worker.timeout.working():
             self._engine.commit(now_ms)
-        if not (self._fed or self.writer.in_transaction or self.group.must_renew_offsets):
-            self._processed = reached
+        self._engine.moved.update(advanced)
+        has_work = self._fed or self.writer.in_transaction or self._engine.handover.has_delivered
+        if not (has_work or self.group.must_renew_offsets):
+            self._processed.update(advanced)
             self._engine.committed()
             self._worker.timeout.committed()
             return False
         self.writer.begin()
-        # Commit the offsets of paused partitions too, because their tasks still write. This lets the broker fence this
-        # member if it is stale, and makes the next owner wait for the transaction.
-        positions = [
-            TopicPartition(*place, position, metadata=self._offset_metadata(place))
-            for place, position in (self._waiting | reached).items()
-            if place in self.group.open
-        ]
+        offsets = {
+            place: reached.get(place, self._processed[place]) for place in self.group.to_commit(self._engine.moved)
+        }
+        positions = [TopicPartition(*place, at, metadata=self._offset_metadata(place)) for place, at in offsets.items()]
         self._add_offsets(positions)
         self.writer.commit()
         self._committed_ms = time.time_ns() // 1_000_000
         self.group.committed(positions)
         self._engine.committed()
         self._worker.timeout.committed()
-        self.committed = self._processed = reached
+        self._processed.update(advanced)
+        self.committed.update(offsets)
+        self._engine.moved.clear()
+        self._engine.handover.has_delivered = False
         self.written = self._written_before + Counter(self.writer.counts)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._fed = False
         return True
+
+    def _report_read_times(self, reached: Mapping[Partition, int]) -> None:
+        """Tell the engine up to which wall-clock time each partition was read. Conditions on now() need that."""
+        ends = dict(self._reader.timed_ends)
+        for place, limit in self._reader.limits.items():  # now() must not pass the records that are left unread
+            ends[place] = limit, max(self._input_end.limits_ms, ends.get(place, (0, 0))[1])
+        for place, read_ms in self._read_times.advance(reached, ends):
+            self._engine.read_until(place, read_ms)
 
     def _offset_metadata(self, place: Partition) -> str:
         """Return what is stored with a partition's committed offset."""
@@ -490,16 +567,20 @@ class WorkerSession:
                 return
 
     def pause_backlogged(self) -> None:
-        """Stop reading the partitions whose tasks have a backlog. Call this directly after a commit."""
+        """Stop reading the partitions that are not ready, or that are bypassed. Call this directly after a commit."""
         places = self._engine.backlogged()
         paused = {place: self._processed[place] for place in places if place not in self._waiting}
         self._forget(set(paused))
         self._waiting |= paused
+        if not self.once:
+            self._bypassed.park(self._processed)
 
     def _forget(self, gone: set[Partition]) -> None:
         """Stop fetching these partitions, and discard their records that were fetched but not yet fed."""
         self._reader.forget(gone)
         self._barrier.forget(gone)
+        for place in gone:
+            self._bypassed.parked.pop(place, None)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
             self._worker.registry.stop_waiting()
@@ -513,9 +594,9 @@ class WorkerSession:
 
         Raise RepartitionedRecordsLost if unread records of a repartition topic were deleted.
         """
-        if offset < log_start and place in self._engine.repartition_partitions():
+        if offset < log_start and self._engine.is_repartitioned(place[0]):
             raise RepartitionedRecordsLost(*place, offset, log_start)
-        self._waiting[place] = offset
+        self._waiting[place] = self._processed[place] = offset
 
     def stop_reading(self, gone: set[Partition]) -> None:
         self._forget(gone)
@@ -543,6 +624,7 @@ class WorkerSession:
         self._engine.clock.user_loop.cancel()
         self._reader.close()
         self._barrier.close()
+        self._bypassed.close()
         self._global_tables.close()
         self.writer.close(clean=clean)
         self.group.close()

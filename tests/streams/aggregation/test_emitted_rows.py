@@ -99,14 +99,14 @@ def test_a_value_that_no_changelog_record_can_hold_fails_alone():
 def test_a_part_that_the_repartition_topic_rejects_fails_alone():
     class SmallRecords(TestDriver):
         def _write(self, topic, key, *rest):
-            if len(key or b"") > 1000:
+            if len(key or b"") > 1_000_000:
                 raise Unwritable("too large")
             super()._write(topic, key, *rest)
 
     app = App("app")
     shops(app).aggregate("t", n=s.count()).to("out")
     driver = SmallRecords(app)
-    driver.put("sales", Sale("a" * 2000, 1))
+    driver.put("sales", Sale("a" * 1_000_001, 1))
     driver.send("sales", Sale("b", 1))
     assert ([record.key for record in driver.read("out")], driver.dropped) == ([b"b"], {"broken": 1})
 

@@ -70,8 +70,9 @@ def leave_waiting(driver: TestDriver, rows: list[Sale]) -> None:
     """Commit sales to the repartition topic, and no further."""
     for row in rows:
         driver.put("in", row, at=START)
+    driver._engine.handover.limit_bytes = 0
     position = driver._positions["in", 0]
-    driver._feed("in", 0, position, driver._log("in")[0][position:])
+    driver._feed("in", {0: driver._log("in")[0][position:]})
     driver._engine.commit(driver.now_ms)
 
 

@@ -97,7 +97,7 @@ def test_a_dead_letter_never_goes_back_into_its_own_stream() -> None:
     driver = TestDriver(app)
     driver.put("in", "not JSON")
     with pytest.raises(TaskFailed, match=r"in-0, offset 0: .*must differ from the stream's own topic"):
-        driver._feed("in", 0, 0, driver.read("in"))  # once: `run` would never end without the check
+        driver._feed("in", {0: driver.read("in")})  # once: `run` would never end without the check
 
 
 def test_a_record_counts_once_whatever_is_made_of_it() -> None:

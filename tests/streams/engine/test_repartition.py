@@ -5,11 +5,15 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
+from moldau.streams import App, count
 from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.windows import tumbling
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.repartition import StreamTimeBroadcaster
 from moldau.streams.engine.stream_time import EngineClock, TimeProgress
 from moldau.streams.state.formats.internal_formats import SourceTimes
+from moldau.streams.state.size_limit import SizeLimit
 
 SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
 
@@ -22,16 +26,22 @@ def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:
         heard.take(value or b"")
         told.append((partition, heard.progress().shown))
 
-    times = StreamTimeBroadcaster("moved", (0, 1), 2, [SECONDS], write, EngineClock())
-    for time, now_ms in ((1400, 0), (1499, 1), (1500, 2), (2499, 3), (2499, 20_000)):
-        times.broadcast(TimeProgress(time, time), now_ms)
+    handover = Handover(write, 0, SizeLimit())
+    times = StreamTimeBroadcaster("moved", 1, 2, [SECONDS], handover)
+    for time, repeats in ((1400, 0), (1499, 0), (1500, 0), (2499, 0), (2499, 1)):
+        handover.round = repeats
+        times.broadcast({0: TimeProgress(time, time)})
     assert told == [(0, 1400), (1, 1400), (0, 1500), (1, 1500), (0, 2499), (1, 2499)]
 
 
 def test_with_once_only_a_rebalance_repeats_the_stream_time() -> None:
     clock, written = EngineClock(once=True), []
-    times = StreamTimeBroadcaster("moved", (0, 1), 1, [SECONDS], lambda *record: written.append(record), clock)
-    for now_ms, rebalances, count in (0, 1, 1), (60_000, 1, 1), (60_001, 2, 2):
+    app = App("app")
+    app.stream("words", value=str).group_by("value").window(SECONDS.window).aggregate("counts", n=count())
+    plan = app.plan()
+    engine = StreamEngine(plan, dict.fromkeys(plan.inputs, 1), lambda *record: written.append(record), clock)
+    engine.open("words", 0, "1400", {})
+    for now_ms, rebalances, expected in (0, 1, 1), (60_000, 1, 1), (60_001, 2, 2):
         clock.rebalances = rebalances
-        times.broadcast(TimeProgress(1400, 1400), now_ms)
-        assert len(written) == count
+        engine.commit(now_ms)
+        assert len(written) == expected

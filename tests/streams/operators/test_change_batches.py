@@ -18,7 +18,7 @@ from moldau.streams import App, TestDriver
 from moldau.streams.aggregation.elements import canonical_json, has_canonical_json
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.values.schema import value_type
-from moldau.streams.engine import operator_task
+from moldau.streams.engine import operator_services
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.state.keyed_store import KeyedStore
@@ -75,7 +75,7 @@ def test_means_of_changing_rows_are_exact_in_batches_of_any_size(seed):
 
 @pytest.mark.parametrize("seed", seed_range("change_batches", test=2, prove=30))
 def test_a_top_n_keeps_the_changes_for_which_a_commit_had_no_time(seed, monkeypatch):
-    monkeypatch.setattr(operator_task, "_FIRST_PIECE", 2)
+    monkeypatch.setattr(operator_services, "_FIRST_PIECE", 2)
     app, dice = App("app"), Random(seed)
     place = {"place": streams.row_number()}
     app.table("rows", value=Row).over("top", place, group_by="group", order_by="whole", limit=("place", 2)).to("out")

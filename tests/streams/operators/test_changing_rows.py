@@ -13,7 +13,7 @@ from moldau.streams import App, col
 from moldau.streams.columnar.binary import binary
 from moldau.streams.dsl.join_results import OUTER_SIDES
 from moldau.streams.dsl.tables import MatchNode
-from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.engine.operator_services import OperatorServices
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.joins.changing_rows import ChangingJoin
 from moldau.streams.state import row_index
@@ -125,7 +125,7 @@ def test_joins_continue_with_stored_state_and_without_their_input(version, monke
     restored = TestDriver(sample_program())
     for topic, key, value in json.loads(Path(__file__).with_name("table_join_state.json").read_text())[version]:
         restored.put(topic, value.encode("latin-1"), key=key.encode("latin-1"))
-    monkeypatch.setattr(OperatorTask, "in_pieces", one_piece)
+    monkeypatch.setattr(OperatorServices, "in_pieces", one_piece)
     changes = [("r", "a\0", Row("a\0", 9)), ("l", "1", Row("c", 1)), ("r", "b", Row("b", 2)), ("r", "a\0", None)]
     for topic, key, row in changes:
         restored.restart()

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, Stream, col, count, lit, tumbling
-from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.engine.operator_services import OperatorServices
 from moldau.streams.errors import TaskFailed
 from moldau.streams.operators.joins import stored_values
 from moldau.streams.operators.joins.pairs import PairTest
@@ -180,14 +180,14 @@ def test_an_asof_join_in_event_time_corrects_what_idleness_has_closed() -> None:
 
 @pytest.mark.slow
 def test_joins_continue_the_work_that_a_commit_had_no_time_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    def one_piece(task: OperatorTask, work: Callable[[int], int]) -> bool:
+    def one_piece(task: OperatorServices, work: Callable[[int], int]) -> bool:
         task.has_backlog = bool(work(3))
         return not task.has_backlog
 
     def outer(left: Stream, right: Stream) -> Stream:
         return left.join_current(right, "k", how="outer", where=SMALLER, prefix="r_")
 
-    monkeypatch.setattr(OperatorTask, "in_pieces", one_piece)
+    monkeypatch.setattr(OperatorServices, "in_pieces", one_piece)
     left, right = send_streams(driver := TestDriver(program(latest), partitions=2), 2)
     assert results(driver) == nearest(left, right, "at", ">=")
     left, right = change_tables(driver := TestDriver(program(outer, tables=True)), 2)

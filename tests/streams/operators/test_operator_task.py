@@ -19,6 +19,7 @@ from moldau.streams.operators.factory import OPERATORS
 from moldau.streams.operators.operator import GROUP_KEY, VALUE
 from moldau.streams.state.keyed_store import key_time, time_key
 from tests.support.scale import prove_after_first
+from tests.support.separate_tasks import SeparateTasksDriver
 
 
 class Event(msgspec.Struct):
@@ -118,7 +119,7 @@ def test_the_watermark_waits_for_the_slowest_input(ahead, behind):
 def test_large_batches_are_split_into_records_that_a_broker_accepts():
     app = App("app")
     held(app).to("out")
-    driver = TestDriver(app, partitions=3)
+    driver = SeparateTasksDriver(app, partitions=3)
     for at in range(40):
         driver.put("a", Event(1, at, "x" * (400_000 if at % 10 == 0 else 10)))
     finish(driver, 100)

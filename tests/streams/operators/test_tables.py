@@ -9,6 +9,7 @@ import pytest
 
 from moldau.streams import App, TestDriver, col, count, first, sum, tumbling
 from tests.support.scale import seed_range
+from tests.support.separate_tasks import SeparateTasksDriver
 
 
 class User(msgspec.Struct):
@@ -20,14 +21,19 @@ class City(msgspec.Struct):
     size: int
 
 
-class ShuffledDriver(TestDriver):
+class ShuffledDriver(SeparateTasksDriver):
     """Leaves the records of a partition that it feeds partly or wholly for a later commit."""
 
     random = random.Random()
 
-    def _feed(self, topic, partition, position, records):
-        if taken := records[: self.random.choice([0, 1, len(records), len(records)])]:
-            super()._feed(topic, partition, position, taken)
+    def _start(self):
+        self.is_separate = self.random.random() < 0.5
+        super()._start()
+
+    def _feed(self, topic, pending):
+        taken = {at: records[: self.random.choice([0, 1, None, None])] for at, records in pending.items()}
+        if any(taken.values()):
+            super()._feed(topic, {at: records for at, records in taken.items() if records})
 
 
 def contents(driver, topic):

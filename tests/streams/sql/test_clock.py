@@ -8,7 +8,7 @@ import pytest
 
 from moldau.streams import App, TestDriver
 from moldau.streams.editing.errors import HistoryMissing
-from moldau.streams.engine import operator_task, work_budget
+from moldau.streams.engine import operator_services, operator_task, work_budget
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 from tests.streams.editing.interruptions import expired
 from tests.support.sql_views import current_rows
@@ -97,10 +97,10 @@ def test_equal_rows_expire_in_bounded_pieces(monkeypatch):
     for _ in range(5):
         shop.sell(1, 0)
     assert shop.ids_at(0) == [5]
-    monkeypatch.setattr(operator_task, "_FIRST_PIECE", 2)
+    monkeypatch.setattr(operator_services, "_FIRST_PIECE", 2)
     monkeypatch.setattr(work_budget, "WORK_S", 1e-9)
     shop.restart()
-    shop._engine.operators["v-expiring", 0]._read_ms[0, 0] = NOON + 2 * MINUTE_MS
+    shop._engine.operators["v-expiring", 0].times.read_ms[0, 0] = NOON + 2 * MINUTE_MS
     shop._engine.commit(NOON + 2 * MINUTE_MS)
     shop.restart()
     assert [shop.ids_at(0), shop.ids_at(2)] == [[3], [0]]

@@ -9,7 +9,7 @@ TableWindows     closes and deletes windows when `WindowRules` asks for it
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import msgspec
 import polars as pl
@@ -43,16 +43,9 @@ class TablePartition:
         results: ResultWriter,
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
-        advanced: Callable[[TimeProgress, int], None],
         memory: MemoryBudget,
     ) -> None:
-        """Set up an empty partition.
-
-        `inputs` maps the input topics to their ids.
-
-        `advanced` is called at the end of each commit. It gets two arguments: how far the results have advanced in
-        event time, and the wall-clock time.
-        """
+        """Set up an empty partition. `inputs` maps the input topics to their ids."""
         group = plan.what.group
         retracts, old_values = any(map(needs_retractions, plan.step.next)), any(map(needs_old_values, plan.step.next))
         self.aggregator = aggregator = Aggregator(plan.what, plan.layout)
@@ -63,7 +56,6 @@ class TablePartition:
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.
-        self._advanced = advanced
         self._clock = policy.clock
         self._new: list[pl.DataFrame] = []
         self._log = TableChangelog(aggregator, changelog, inputs, retracts=retracts)
@@ -124,8 +116,8 @@ class TablePartition:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, progress: TimeProgress, now_ms: int) -> None:
-        """Merge the pending partial aggregates, and close the windows that have ended."""
+    def commit(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
+        """Merge the pending partial aggregates, and close the windows that have ended. Return the results' progress."""
         added = pl.concat(self._new) if self._new else None
         self.now_ms, self._new = now_ms, []
         if self._windows is None:
@@ -137,7 +129,7 @@ class TablePartition:
             results = self._windows.commit(added, self.progress, now_ms)
             progress = results._replace(read_ms=UNKNOWN if self.has_backlog else progress.read_ms)
         self._log.save_checkpoint(self.times, self._closings, has_time=self.progress.shown != UNKNOWN)
-        self._advanced(progress, now_ms)
+        return progress
 
     def committed(self) -> None:
         """Let queries see which windows the finished commit has closed."""

@@ -80,11 +80,6 @@ class StoredAggregation(QueryableOperator):
         # used, because the commit that advances it may also bring retractions of earlier rows.
         self._watermark = UNKNOWN
 
-    @property
-    def pending_rows(self) -> int:
-        """The number of records that the next commit will aggregate."""
-        return sum(frame.height for _, frame in self._new)
-
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._new.append((sender, frame))
 

@@ -1,4 +1,4 @@
-"""Converts the change events of one source partition. A stream gets rows, and a table gets change messages.
+"""Converts the change events of a source topic. A stream gets rows, and a table gets change messages.
 
 By default, an event's timestamp is the time of the change in the database, `source.ts_ms`. The connector's lag
 therefore does not affect windows or lookups. An event without that field keeps its record's timestamp.
@@ -40,6 +40,7 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSourc
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.key_codecs import decoded_key, typed_key
+from moldau.streams.engine.owners import Owners, owner_at, runs
 from moldau.streams.engine.sources.event_batches import EventColumns, read_events, read_keys
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
@@ -101,7 +102,8 @@ class _Batch:
     `cell_indexes` has each event's index in that list.
     """
 
-    def __init__(self, records: RecordColumns) -> None:
+    def __init__(self, records: RecordColumns, partitions: Owners = 0) -> None:
+        self.partition_starts = [start for _, start, _ in runs(partitions, len(records))]
         self.records, cells, is_new = records, records.headers, np.ones(len(records), np.bool_)
         if cells is None:
             is_new[1:] = False
@@ -289,27 +291,35 @@ class StreamChanges:
 class TableChanges:
     """Converts change events to the `captured_format` messages that update a table."""
 
-    def __init__(self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, partition: int) -> None:
-        self._topic, self._partition = source.topic, partition
+    def __init__(
+        self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, partitions: Owners = 0
+    ) -> None:
+        self.partitions = partitions  # the partitions of the records that `convert` gets next
+        self._topic = source.topic
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
         self._has_user_class, self._has_hooks = row_format(row.type) is None, not row.is_json_object
-        # The latest finished snapshot of each connector that writes to the topic.
-        self._reported: dict[int, SnapshotMark] = {}
+        # The latest finished snapshot of each connector that writes to the topic, by partition and connector.
+        self._reported: dict[tuple[int, int], SnapshotMark] = {}
         self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Return a message for each change, and messages that report the progress of snapshots."""
-        batch, messages = _Batch(framed(records, self._decoder.source)), []
+        batch, messages = _Batch(framed(records, self._decoder.source), self.partitions), []
         for events, keys, times in self._decoder.ordinary(batch):
             batch.add(events, keys, self._changes(batch, events, times), times)
-        # A run is a series of events with the same connector and snapshot header. This loop sees only the events that
-        # were not converted in bulk. The first and last event of a run are never converted in bulk, so the loop can
-        # still compute the run's length.
-        for (writer, mark), group in groupby(batch.pending(), lambda record: self._snapshot_of(record.cell)):
+        # A run is a series of events with the same partition, connector and snapshot header. This loop sees only the
+        # events that were not converted in bulk. The first and last event of a run are never converted in bulk, so the
+        # loop can still compute the run's length.
+        for (partition, writer, mark), group in groupby(batch.pending(), self._run_of):
             run = list(group)
-            if mark and not mark.is_counted and mark.state in _ENDED and self._reported.get(writer) != mark:
-                self._reported[writer] = mark
+            if (
+                mark
+                and not mark.is_counted
+                and mark.state in _ENDED
+                and self._reported.get((partition, writer)) != mark
+            ):
+                self._reported[partition, writer] = mark
                 messages.append(self._progress(run[0], writer, mark, 0))
             for record in run:
                 try:
@@ -333,10 +343,17 @@ class TableChanges:
                 errors = self._serde.decode_valid(taken(events.rows, at).to_list())[1]
                 events.is_valid[at[[error.index for error in errors]]] = False
         writer, mark = self._snapshot_of(batch.cells[batch.cell_indexes[events.at[0]]])
-        shared = writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, self._partition
+        partitions = self.partitions if isinstance(self.partitions, int) else self.partitions[events.at]
+        shared = writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, partitions
         (time, within), sent = events.order, batch.records.timestamps[events.at]
         origins = *shared, batch.records.offsets[events.at], times, np.where(time, time, sent), within * (time > 0)
         return captured_format.encode_changes(origins, events.rows, np.full(len(sent), not mark) & events.is_read)
+
+    def _partition(self, record: _Record) -> int:
+        return owner_at(self.partitions, record.at)
+
+    def _run_of(self, record: _Record) -> tuple[int, int, SnapshotMark | None]:
+        return self._partition(record), *self._snapshot_of(record.cell)
 
     def _snapshot_of(self, cell: bytes | None) -> tuple[int, SnapshotMark | None]:
         """Return the id of the connector that wrote a record, and the record's snapshot header.
@@ -366,7 +383,7 @@ class TableChanges:
         # A truncate is reported as a snapshot without rows. The snapshot's id is a timestamp. Use it as the time of the
         # truncate, because the record that reports the truncate may have been written much later.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
-        origin = EventOrigin(writer, 0, mark.id, self._partition, record.offset, time, (record.timestamp, 0))
+        origin = EventOrigin(writer, 0, mark.id, self._partition(record), record.offset, time, (record.timestamp, 0))
         return _message(record, None, SnapshotProgress(origin, counted, total))
 
     def _change(self, record: _Record, writer: int, mark: SnapshotMark | None) -> list[_Record]:
@@ -377,7 +394,7 @@ class TableChanges:
         table, order = zlib.crc32(event.table.encode()), event.order or (record.timestamp, 0)
         record = record._replace(timestamp=_event_time(record, event))
         snapshot = 0 if mark is None or event.is_truncate else mark.id
-        origin = EventOrigin(writer, table, snapshot, self._partition, record.offset, record.timestamp, order)
+        origin = EventOrigin(writer, table, snapshot, self._partition(record), record.offset, record.timestamp, order)
         if event.is_truncate:
             is_reported = mark is not None and mark.state is SnapshotState.TRUNCATED
             return [] if is_reported else [_message(record, None, Truncate(origin))]
@@ -401,7 +418,7 @@ class TableChanges:
             key, _ = self._decoder.decode(record._replace(value=None))
         except Broken:
             return []
-        origin = EventOrigin(0, 0, 0, self._partition, record.offset, record.timestamp, (record.timestamp, 0))
+        origin = EventOrigin(0, 0, 0, self._partition(record), record.offset, record.timestamp, (record.timestamp, 0))
         return [] if key is None else [_message(record, key, SkippedChange(origin))]
 
     def _check(self, row: bytes) -> None:
@@ -433,9 +450,10 @@ def _by_headers(batch: _Batch) -> Iterator[tuple[bytes | None, Numbers]]:
     Consecutive records with the same connector and snapshot header form a run. The first and the last record of a run
     are left out, because they may have to report the progress of a snapshot.
     """
-    numbers, runs = dict[bytes | None, int](), [_capture_headers(cell)[:2] for cell in batch.cells]
+    numbers, marks = dict[bytes | None, int](), [_capture_headers(cell)[:2] for cell in batch.cells]
     groups = np.array([numbers.setdefault(cell, len(numbers)) for cell in batch.cells])[batch.cell_indexes]
-    firsts = batch.cell_indexes.searchsorted(np.flatnonzero(list(map(ne, runs, [None, *runs]))))
+    firsts = batch.cell_indexes.searchsorted(np.flatnonzero(list(map(ne, marks, [None, *marks]))))
+    firsts = np.append(firsts, batch.partition_starts)
     groups[firsts] = groups[firsts - 1] = len(numbers)
     for (cell, number), size in zip(numbers.items(), np.bincount(groups).tolist(), strict=False):
         if size >= BATCH_MIN and not _capture_headers(cell).is_carrier:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import polars as pl
 
 from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.binary import are_null
+from moldau.streams.engine.owners import Owners, owner_at
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.operators.operator import GROUP_KEY
 
@@ -19,14 +21,14 @@ class ChangeShuffleWriter(ShuffleWriter):
         """Return the messages, which are already encoded."""
         return pl.Series(batch.selected(), dtype=pl.Binary) if (column := batch.original_json()) is None else column
 
-    def _send(self, frame: pl.DataFrame) -> None:
+    def _send(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""
-        start = 0
-        for index in frame[GROUP_KEY].is_null().arg_true().to_list():
+        start, sender = 0, owner_at(senders, 0)
+        for index in are_null(frame[GROUP_KEY]).nonzero()[0].tolist():
             if start < index:
-                super()._send(frame[start:index])
+                super()._send(frame[start:index], sender)
             for target in range(self._targets):
-                self._send_chunk(frame[index : index + 1], target)
+                self._send_to(frame[index : index + 1], target, sender)
             start = index + 1
         if start < frame.height:
-            super()._send(frame[start:])
+            super()._send(frame.slice(start), sender)

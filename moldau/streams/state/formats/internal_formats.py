@@ -211,6 +211,14 @@ class SourceTimes:
             fields = [UNKNOWN, UNKNOWN, True] if fields[0] is None else [fields[0], fields[0]]
         self._sources[partition] = TimeProgress(*fields)
 
+    def update(self, sources: Mapping[int, TimeProgress], partitions: int) -> None:
+        """Update the progress of some source partitions. `partitions` is the number of all source partitions."""
+        self.expected = max(self.expected, partitions)
+        self._sources.update(sources)
+
+    def equals(self, other: SourceTimes) -> bool:
+        return self.expected == other.expected and self._sources == other._sources
+
     def progress(self) -> TimeProgress:
         """Return the combined progress of all source partitions. It is unknown until each has reported."""
         if not self.expected or len(self._sources) < self.expected:

@@ -8,14 +8,12 @@ A chunk is cheaper per row but has a fixed cost, so small commits still write on
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import msgspec
-import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.column_layout import CellOrder
-from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 
 CHUNK_KEY = b"chunk"
@@ -26,23 +24,9 @@ _CHUNK_BYTES = 1 << 18
 _decode = msgspec.msgpack.Decoder(tuple[int, bytes]).decode
 
 
-def by_partition(
-    parts: pl.DataFrame, group: Sequence[str], partitions: int, *, nulls: bool = False
-) -> Iterator[tuple[int, pl.DataFrame]]:
-    """Split partial aggregates into chunk-sized frames, and yield each with its target partition.
-
-    Rows with an empty key get partition -1, which leaves the choice to the producer.
-    """
-    targets = np.zeros(parts.height, np.int64)
-    if partitions > 1:
-        keys = group_keys(parts.select(group), nulls=nulls)
-        targets = np.where((keys.bin.size() == 0).to_numpy(), -1, partitions_of(keys, partitions))
-    counts = np.bincount(targets + 1)
-    ordered = parts if counts.max() == parts.height else parts[np.argsort(targets.astype(np.int32), kind="stable")]
-    rows = max(1, _CHUNK_BYTES // row_bytes(parts))
-    for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True), -1):
-        for start in range(end - count, end, rows):
-            yield target, ordered[start : min(start + rows, end)]
+def chunk_rows(parts: pl.DataFrame) -> int:
+    """Return how many of these partial aggregates fit into a chunk."""
+    return max(1, _CHUNK_BYTES // row_bytes(parts))
 
 
 def encode_chunk(parts: pl.DataFrame) -> bytes | None:

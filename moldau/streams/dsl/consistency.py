@@ -1,0 +1,106 @@
+"""Finds the table outputs that equal their queries in every commit of a single process. Does not import polars."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.clock_filters import ClockFilterNode
+from moldau.streams.dsl.current_joins import CurrentJoinNode
+from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.materialized import MaterializedNode
+from moldau.streams.dsl.merging import MergeNode
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.plan import ExecutionPlan, task_topic
+from moldau.streams.dsl.sinks import OutputKeysNode
+from moldau.streams.dsl.stateless import RouteNode
+from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
+from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
+from moldau.streams.dsl.windowing import aggregation_of
+
+OUTPUT_BYTES_SETTING = "moldau.step.output.max.bytes"
+STEP_OUTPUT_BYTES = 64 << 20
+
+# These operators emit all results of a row at once. They wait neither for time nor for other input.
+_IMMEDIATE = (
+    CapturedRowsNode,
+    ClockFilterNode,
+    CurrentJoinNode,
+    KeyedRowsNode,
+    LatestRowsNode,
+    MatchNode,
+    MaterializedNode,
+    OutputKeysNode,
+    TableJoinNode,
+)
+
+
+@dataclass(eq=False)
+class OutputGroup:
+    """Consistent outputs that share inputs, and therefore change together.
+
+    `tables` are the last stateful steps before the outputs. `topics` are the source topics and repartition topics of
+    all steps that lead to them.
+    """
+
+    tables: set[Step]
+    topics: set[str]
+
+
+class ConsistencyPlan:
+    """Divides a program's updating outputs into consistent ones and others.
+
+    `eventual` maps the topic of each other output to the name of a step that keeps it outside the guarantee.
+    """
+
+    def __init__(self, plan: ExecutionPlan) -> None:
+        self.groups: list[OutputGroup] = []
+        self.eventual: dict[str, str] = {}
+        self._topics = {stage.step: task_topic(stage) for stage in plan.stages}
+        self._joining = plan.joining_topics.difference(plan.sources)
+        self._inputs = plan.step_inputs()
+        for step in self._inputs:
+            if isinstance(step.what, SinkNode | RouteNode) and (step.is_updating or step.is_table):
+                self._add(step)
+
+    def _add(self, output: Step) -> None:
+        """Add an output to the group of its inputs, or list it as eventual."""
+        before = self._steps_before(output)
+        stateful = [step for step in before if step in self._topics]
+        if not stateful:
+            return
+        obstacle = next(
+            (step for step in stateful if not _is_immediate(step) or self._topics[step] in self._joining), None
+        )
+        aggregation = aggregation_of(stateful[0])
+        if obstacle or not output.is_table or (aggregation and aggregation.group.emits_each):
+            if isinstance(output.what, SinkNode):
+                self.eventual[output.what.topic] = (obstacle or stateful[0]).label
+            return
+        group = OutputGroup({stateful[0]}, {self._topics[step] for step in stateful})
+        group.topics.update(step.what.topic for step in before if isinstance(step.what, SourceNode))
+        for other in [other for other in self.groups if other.topics & group.topics]:
+            self.groups.remove(other)
+            group.tables |= other.tables
+            group.topics |= other.topics
+        self.groups.append(group)
+
+    def _steps_before(self, output: Step) -> list[Step]:
+        """Return the steps that lead to an output, the nearest first."""
+        steps, seen = [output], {output}
+        for step in steps:
+            steps += [earlier for earlier in self._inputs[step] if earlier not in seen]
+            seen.update(self._inputs[step])
+        return steps
+
+
+def _is_immediate(step: Step) -> bool:
+    """Return whether a stateful step's results are complete as soon as it has processed its input."""
+    match step.what:
+        case MergeNode(is_ordered=waits) | OverNode(is_timed=waits):
+            return not waits
+        case StreamJoinNode(is_eager=is_eager, sides=sides):
+            return is_eager or not any(side.is_outer for side in sides)
+    aggregation = aggregation_of(step)
+    return isinstance(step.what, _IMMEDIATE) or (aggregation is not None and aggregation.group.window is None)

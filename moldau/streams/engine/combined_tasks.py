@@ -1,0 +1,99 @@
+"""Runs an operator once for the rows of several partitions. The state stays in the stores of the partitions."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from itertools import repeat
+from typing import NamedTuple, cast
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import KEY
+from moldau.streams.engine.error_handling import ErrorPolicy
+from moldau.streams.engine.operator_services import OperatorServices
+from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.engine.owners import Owners
+from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.operators.combinations import Combination
+from moldau.streams.operators.factory import create_operator
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Sender
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.routed_store import RoutedStore
+
+_ALL_ROWS = 1 << 30
+
+
+class InputRows(NamedTuple):
+    """Rows that an operator has received, with the partitions that own them."""
+
+    sender: Sender
+    frame: pl.DataFrame
+    owners: Owners
+
+    def part(self, at: slice) -> InputRows:
+        return InputRows(self.sender, self.frame[at], self.owners if isinstance(self.owners, int) else self.owners[at])
+
+
+class CombinedTasks(OperatorServices):
+    """Runs a further instance of an operator on the stores of several tasks. None of them may have unfinished work."""
+
+    def __init__(
+        self,
+        tasks: Mapping[int, OperatorTask],
+        combination: Combination,
+        flow: Subtopology,
+        policies: Sequence[ErrorPolicy],
+    ) -> None:
+        first = next(iter(tasks.values()))
+        super().__init__(first.plan, first.partition, flow, policies)
+        self._combination = combination
+        self.routed = RoutedStore({number: task.store for number, task in tasks.items()}, combination.stored_key)
+        self.store = cast(KeyedStore, self.routed)
+        self._operator = create_operator(self.plan.what, self)
+
+    def run(self, inputs: Sequence[InputRows], progress: InputProgress, now_ms: int) -> Sequence[InputRows]:
+        """Process rows, and return those for which the commit had no time."""
+        if not self._combination.works_in_pieces:
+            self._apply(inputs, progress, now_ms)
+            return []
+        # Apply a join's right side first, so that a left join emits fewer unmatched rows.
+        pending = deque(sorted(inputs, key=lambda rows: -rows.sender.input))
+        super().in_pieces(lambda most: self._apply(_take(pending, most), progress, now_ms) if pending else 0)
+        return pending
+
+    def in_pieces(self, work: Callable[[int], int]) -> bool:
+        """Do all of the work. `run` has already limited the input, because only a task can store unfinished work."""
+        while work(_ALL_ROWS):
+            pass
+        return True
+
+    def _apply(self, inputs: Sequence[InputRows], progress: InputProgress, now_ms: int) -> int:
+        """Run the operator on rows, and return their number."""
+        partitions, convert = self.routed.partitions, self._combination.input_key
+        partitions.clear()
+        for sender, frame, owners in inputs:
+            numbers = repeat(owners) if isinstance(owners, int) else owners.tolist()
+            partitions.update(zip(map(convert, frame[GROUP_KEY].to_list()), numbers, strict=False))
+            self._operator.add(sender, frame)
+        self._operator.advance(progress, now_ms)
+        return sum(rows.frame.height for rows in inputs)
+
+    def _owners(self, results: pl.DataFrame) -> Owners:
+        # Only the matches of a join by foreign key have unknown keys. Nothing depends on their partitions.
+        keys = map(self._combination.result_key, results[KEY].to_list())
+        return np.fromiter(map(self.routed.partitions.get, keys, repeat(self.partition)), np.int64, results.height)
+
+
+def _take(pending: deque[InputRows], most: int) -> list[InputRows]:
+    """Remove and return up to `most` rows from the front of a queue."""
+    taken = []
+    while pending and most:
+        rows = pending.popleft()
+        if rows.frame.height > most:
+            pending.appendleft(rows.part(slice(most, None)))
+            rows = rows.part(slice(most))
+        taken.append(rows)
+        most -= rows.frame.height
+    return taken

@@ -1,0 +1,148 @@
+"""Provides the services that the engine gives to an operator: its output, error reports and time budget."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import polars as pl
+
+from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
+from moldau.streams.columnar.batch import (
+    HEADERS,
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+    LazyValues,
+    internal_columns,
+    row_numbers,
+)
+from moldau.streams.columnar.frames import drop_columns, select_columns
+from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
+from moldau.streams.engine.owners import Owners, owner_at
+from moldau.streams.engine.shuffle import original_record
+from moldau.streams.engine.source_offsets import InputOffsets, Offsets
+from moldau.streams.engine.stream_time import FUTURE
+from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.state.keyed_store import KeyedStore
+
+_FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
+_EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
+
+
+class OperatorServices:
+    """An `OperatorContext`. Subclasses add the store. `policies` has the error policy of each input."""
+
+    store: KeyedStore
+
+    def __init__(self, plan: OperatorPlan, partition: int, flow: Subtopology, policies: Sequence[ErrorPolicy]) -> None:
+        self.plan = plan
+        self.partition = partition
+        self.owns_total = False
+        self.clock = flow.policy.clock
+        self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
+        self.input_offsets = InputOffsets(plan, {})
+        self.output_offsets: Offsets = {}
+        self.source_ends: Offsets = {}
+        self.has_backlog = False  # true if the last commit ran out of time before the work was done
+        self.cancel_calls: Callable[[], None] | None = None  # set while the task waits for async calls
+        self._calls_functions = any(map(calls_functions, plan.step.next))
+        self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
+        self._passes_future = not plan.step.is_updating and not all(port.what.is_timed for port in plan.inputs.values())
+        self._flow = flow
+        self._policies = policies
+        self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
+
+    def _owners(self, results: pl.DataFrame) -> Owners:  # noqa: ARG002
+        """Return the partitions to which the operator's results belong."""
+        return self.partition
+
+    def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
+        """Decode the values in an input's frame. Raise StateMismatch if they have another type."""
+        try:
+            return self._serdes[input].decode(frame[VALUE].to_list()) if frame.height else []
+        except Broken as error:
+            raise StateMismatch(
+                self.plan.what.name, f"a stored or repartitioned value has another type: {error}"
+            ) from None
+
+    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues | None = None) -> None:
+        """Run the steps after the operator on a frame of its results."""
+        if not frame.height:
+            return
+        value, count = self.plan.step.value, frame.height
+        owners = self._owners(frame)
+        has_places = OFFSET in frame.columns
+        places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if has_places else None
+        times = [] if STREAM_TIME in frame.columns else [frame[TIME].alias(STREAM_TIME)]
+        results = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
+        results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
+        if self._passes_future:
+            results = self._with_future_marked(results)
+        if isinstance(values, LazyValues) and value.schema.is_open:  # `MissingFields` inspects only decoded dicts.
+            values = values()
+        batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
+
+        def original(at: int) -> OriginalRecord:
+            """Return the result at index `at` as a record for error reports."""
+            place = {} if places is None else places.row(at, named=True)
+            row = {KEY: results[KEY][at], TIME: results[TIME][at], **place}
+            row[HEADERS] = results[HEADERS][at] if HEADERS in results.columns else None
+            try:
+                row[VALUE] = ValueSerde(value).encode(batch.rows[at])
+            except Exception:  # noqa: BLE001 - report the record without its value
+                row[VALUE] = None
+            return original_record(row, self.plan.what.name, owner_at(owners, at))
+
+        rejections = DroppedRecords(self._flow.policy, count, original)
+        if places is None:
+            self._flow.run(batch, rejections, owners)
+        else:
+            partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
+            self._flow.run(batch, rejections, owners, (partitions, offsets), topics=places[TOPIC])
+
+    def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
+        """Set the stream time to FUTURE for the records that are too far ahead of the clock.
+
+        The source already does this, but the value FUTURE is lost in repartitioning. The windows after this operator
+        need it to drop such records.
+        """
+        ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
+        is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms
+        return frame.with_columns(frame[STREAM_TIME].set(is_future, FUTURE)) if is_future.any() else frame
+
+    def in_pieces(self, work: Callable[[int], int]) -> bool:
+        """Call `work` with a row limit until it is done or the commit's time is up. Return whether it is done."""
+        budget = self.clock.budget
+        while budget.has_time:
+            rows = budget.spend(work, self._piece_rows, calls_functions=self._calls_functions)
+            if rows is None:
+                return True
+            self._piece_rows = rows
+        self.has_backlog = True
+        return False
+
+    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        """Record that the operator is waiting for async calls. `is_full` pauses the task's input."""
+        self.has_backlog, self.cancel_calls = self.has_backlog or is_full, cancel
+
+    def is_tolerant(self, input: int) -> bool:
+        return self._policies[input].source.tolerant
+
+    def drop(self, reason: str, frame: pl.DataFrame) -> None:
+        """Count the rows of `frame` as dropped, and keep the last few as examples."""
+        policy = self._flow.policy
+        policy.dropped[reason] += frame.height
+        for row in frame.select(internal_columns(frame)).tail(_EXAMPLES).iter_rows(named=True):
+            policy.remember(reason, original_record(row, self.plan.what.name, self.partition)[:3])
+
+    def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
+        self._policies[input].fail(original_record(row, self.plan.what.name, self.partition), error)

@@ -1,0 +1,95 @@
+"""Stores the output records of a table's partition while a step spans several commits.
+
+The records share the table's changelog, so they need no topic of their own:
+
+    Key                                       Value
+    0xC1 + a row's key in a `KeyedStore`      a `HeldRow` in msgpack
+
+No other changelog key starts with 0xC1. Snapshots do not include these records, so none is taken while any exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.streams.engine.changelog_writer import ChangelogWriter
+from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
+
+PREFIX = b"\xc1"
+# The assumed size of a row besides its data. It makes a limit in bytes bound the time for writing small rows too.
+ROW_BYTES = 200
+
+
+class HeldRecord(msgspec.Struct, array_like=True, gc=False):
+    key: bytes | None
+    value: bytes | None
+    timestamp: int | None
+    headers: Any
+
+
+class HeldRow(msgspec.Struct, array_like=True):
+    """The latest records of a table's row, by topic.
+
+    `before` is a digest of the row that the topics still show. It is empty if they have no row, and None if unknown.
+    """
+
+    before: bytes | None = None
+    records: dict[str, HeldRecord] = {}
+
+
+_decode = msgspec.msgpack.Decoder(HeldRow).decode
+
+
+class HeldRows:
+    """The held rows of one partition. `size_bytes` is 0 exactly if there are none."""
+
+    def __init__(self, changelog: ChangelogWriter, memory: MemoryBudget) -> None:
+        self.size_bytes = 0
+        self.store = KeyedStore(memory)
+        self._changelog = changelog
+
+    def restored(self) -> None:
+        self.size_bytes = sum(_size(data) for _, data in self.store.range(b""))
+
+    def get(self, key: bytes) -> HeldRow | None:
+        data = self.store.get(key)
+        return None if data is None else _decode(data)
+
+    def put(self, key: bytes, row: HeldRow) -> None:
+        """Store a row, or delete it if it has no records."""
+        data = msgspec.msgpack.encode(row) if row.records else None
+        self.size_bytes += _size(data) - _size(self.store.get(key))
+        self.store.put_or_delete(key, data)
+
+    def take(self) -> Iterator[tuple[HeldRow, int]]:
+        """Remove and yield the rows one by one, each with its size."""
+        for key, data in self.store.range(b""):
+            self.store.delete(key)
+            self.size_bytes -= _size(data)
+            yield _decode(data), _size(data)
+
+    def write_changes(self) -> None:
+        keys, values = self.store.take_changes()
+        self._changelog.write([PREFIX + key for key in keys], values, None)
+
+
+def _size(data: bytes | None) -> int:
+    return 0 if data is None else ROW_BYTES + len(data)
+
+
+def without_held_rows(log: Changelog, restore: Callable[[list[Pair]], object]) -> Changelog:
+    """Return a table's own part of its changelog. While that is read, `restore` gets the records of held rows."""
+
+    def batches() -> Iterator[Sequence[Pair]]:
+        for batch in log.batches():
+            if held := [(key[1:], value) for key, value in batch if key and key[0] == PREFIX[0]]:
+                restore(held)  # type: ignore[arg-type]
+                batch = [pair for pair in batch if not (pair[0] and pair[0][0] == PREFIX[0])]
+            yield batch
+
+    return log._replace(batches=batches)

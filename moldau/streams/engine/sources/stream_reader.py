@@ -1,0 +1,264 @@
+"""Turns the records of a source topic into the batches that a stream's steps process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.repeated_records import REPEATED_TABLE
+from moldau.streams.columnar.batch import (
+    HEADERS,
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+    LazyValues,
+    row_numbers,
+)
+from moldau.streams.columnar.computed_field import ComputedField
+from moldau.streams.columnar.frames import frame_of
+from moldau.streams.columnar.projection import passes_json
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import Broken
+from moldau.streams.dsl.captured_tables import captured_row
+from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
+from moldau.streams.dsl.topology import SinkNode, steps
+from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.timestamps import event_times, to_milliseconds
+from moldau.streams.engine.copied_bytes import output_headers
+from moldau.streams.engine.error_handling import (
+    NULL_VALUE,
+    REPEATED,
+    DroppedRecords,
+    OriginalRecord,
+)
+from moldau.streams.engine.owners import Owners, owner_at, runs
+from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds, without
+from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
+from moldau.streams.engine.sources.formatted_rows import AppendedRows, RowsWithKeys
+from moldau.streams.engine.sources.source_records import PlainRecords, RecordConverter
+from moldau.streams.engine.stream_time import StreamTime, Timestamps
+from moldau.streams.engine.subtopology import Subtopology
+from moldau.worker.renamed_fields import sampling
+
+_LAST_MS = 1 << 61  # the highest valid timestamp; low enough that window arithmetic cannot overflow
+# Timestamps in this range are probably seconds. As seconds they are the years 2001 to 2286, and as milliseconds early
+# 1970.
+_SECONDS = range(10**9, 10**10)
+
+
+class StreamReader:
+    """Decodes the records of one stream, finds their times and runs its steps, for all partitions of the process."""
+
+    def __init__(self, flow: Subtopology, warnings: LogLimiter) -> None:
+        self.flow = flow
+        self.times: dict[int, StreamTime] = {}  # by partition
+        self._topic = flow.policy.source.topic
+        self._field = flow.policy.source.timestamp
+        self._computed = self._field if isinstance(self._field, ComputedField) else None
+        self._times = None if self._field is None or self._computed else event_times(self._field, flow.root.value)
+        self._format = flow.formats.row_decoder(flow.policy.source, flow.root.value)
+        self._converter = _converter(flow)
+        self._projection = flow.formats.projection(flow.root)
+        self._passes_json = passes_json(flow.root) or isinstance(self._converter, TableChanges)
+        ends = (step.what for _, step in steps([flow.root]))
+        self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
+        self._table_rows: dict[int, TableRows] = {}
+        self._needs_source_columns = reads_source_columns(flow.root)
+        self._warnings = warnings  # shared by all readers
+        self._samples = sampling(17)  # selects the batches to check for renamed fields
+
+    def feed(self, owners: Owners, records: RecordColumns) -> None:
+        """Convert records and run the stream's steps on them. `owners` has their partitions."""
+        if isinstance(self._converter, TableChanges):
+            self._converter.partitions = owners
+        elif kinds := repeated_kinds(records):
+            if not isinstance(owners, int):
+                for partition, start, stop in runs(owners, len(records)):
+                    self.feed(partition, records.slice(start, stop))
+                return
+            records = self._without_repeats(owners, records, kinds)
+
+        def original(at: int) -> OriginalRecord:
+            offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
+            headers = None if records.headers is None else records.headers[at]
+            partition = owner_at(owners, at)
+            return OriginalRecord(
+                self._topic, partition, offset, records.keys[at], records.values[at], timestamp, headers
+            )
+
+        def reject(at: int, error: Exception) -> None:
+            self.flow.policy.fail(original(at), error)
+
+        converted, indexes = self._converter.convert(records, reject)
+        if len(converted) and indexes is None:
+            self._run(owners, converted, original)
+        elif indexes is not None and len(converted):
+            kept = owners if isinstance(owners, int) else owners[np.asarray(indexes)]
+            self._run(kept, converted, lambda at: original(indexes[at]))
+
+    def _run(self, owners: Owners, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
+        """Decode converted records in the fastest way that works, and run the stream's steps on them."""
+        rejections = DroppedRecords(self.flow.policy, len(records), original)
+        if next(self._samples) and not self.flow.policy.source.changes:
+            for data in records.values_at([0, len(records) - 1]):
+                self.flow.formats.check_fields(self.flow.policy.source, self.flow.root.value, data)
+        batch = (
+            self._projected(owners, records)
+            or self._decoded(owners, records)
+            or self._one_by_one(owners, records, rejections)
+        )
+        if batch is not None:
+            if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:
+                batch.frame = batch.frame.with_columns(headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
+            partitions = np.broadcast_to(np.asarray(owners, np.int64), len(records))
+            if self._needs_source_columns:
+                columns = {
+                    SOURCE_PARTITION.name: partitions,
+                    SOURCE_OFFSET.name: records.offsets,
+                    SOURCE_TIMESTAMP.name: records.timestamps,
+                }
+                batch.frame = batch.frame.hstack(pl.DataFrame(columns)[batch.frame[ORIGIN]])
+            self.flow.run(batch, rejections, owners, (partitions, records.offsets))
+        self.flow.sinks.flush_tombstones(rejections)
+
+    def _without_repeats(
+        self, partition: int, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]
+    ) -> RecordColumns:
+        """Drop the rows that a CDC connector sent again when it reread a table.
+
+        They are kept if the source has `repeated_rows` set.
+        """
+        policy = self.flow.policy
+        if policy.source.repeated_rows:
+            return self._table_rows.setdefault(partition, TableRows(self._topic, partition)).taken(records, kinds)
+        if rows := [index for index, kind in kinds.items() if kind == REPEATED_TABLE]:
+            policy.dropped[REPEATED] += len(rows)
+            policy.remember(REPEATED, (self._topic, partition, int(records.offsets[rows[-1]])))
+        return without(records, list(kinds))
+
+    def _projected(self, owners: Owners, records: RecordColumns) -> ColumnBatch | None:
+        """Decode only the needed columns into a batch. Return None if whole values must be decoded."""
+        columns = {} if isinstance(self._converter, TableChanges) else self._projection(records)
+        if columns is None:
+            return None
+        timestamps = records.timestamps
+        if isinstance(self._field, str | ComputedField):
+            times = columns[self._field] if isinstance(self._field, str) else self._field.of_columns(columns)
+            if times is None or times.null_count():
+                return None
+            timestamps = times.to_physical().to_numpy() // 1000 if times.dtype == pl.Datetime else times.to_numpy()
+        if not _are_valid(timestamps):
+            return None
+        frame = self._frame(owners, records.keys, timestamps).hstack(list(columns.values()))
+        json = records.value_column if self._passes_json else None
+        values = LazyValues(lambda at: self._format.decode(records.values_at(at)), len(records), json)
+        return ColumnBatch(frame, self.flow.root.value, values)
+
+    def _decoded(self, owners: Owners, records: RecordColumns) -> ColumnBatch | None:
+        """Decode all values at once into a batch. Return None if any record is invalid or has a null value."""
+        rows = self._format.decode_batch(records)
+        timestamps = records.timestamps
+        try:
+            if rows is None:
+                if None in records.values:
+                    return None
+                rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
+            if self._times is not None:
+                timestamps = np.fromiter(self._times(rows), np.int64, len(rows))
+            elif self._computed:
+                timestamps = np.fromiter(map(to_milliseconds, self._computed.of_rows(rows)), np.int64, len(rows))
+        except (Broken, TypeError, ValueError, OverflowError):
+            return None
+        if not _are_valid(timestamps):
+            return None
+        return ColumnBatch(self._frame(owners, records.keys, timestamps), self.flow.root.value, rows)
+
+    def _one_by_one(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
+        """Decode the records one at a time, and report the invalid ones. Return None if no record is left."""
+        rows, places, times, nulls = [], [], [], []
+        for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
+            if value is None and not self.flow.root.is_table:
+                nulls.append(place)
+                continue
+            try:
+                (row,) = [None] if value is None else self._format.decode([value])
+                if not self._computed:
+                    times.append(_checked(time if self._times is None else self._times([row])[0]))
+            except (Broken, ValueError) as error:
+                rejections.fail(place, error)
+                continue
+            rows.append(row)
+            places.append(place)
+        if self._computed and rows:
+            rows, places, times = _with_computed_times(self._computed, rows, places, rejections)
+        if self._tombstone_sinks:
+            self.flow.sinks.hold_tombstones(self._tombstone_sinks, nulls)
+        else:
+            rejections.count(NULL_VALUE, nulls)
+        if not rows:
+            return None
+        kept = owners if isinstance(owners, int) else owners[places]
+        frame = self._frame(kept, records.keys[places], np.asarray(times, np.int64))
+        return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
+
+    def _frame(self, owners: Owners, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
+        """Advance the stream time, and return a frame with the internal columns that every batch has."""
+        topic = self._topic
+        if int(timestamps[0]) in _SECONDS:
+            self._warnings.warn(
+                "%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0], key=topic
+            )
+        numbers = row_numbers(ROW, len(keys))
+        observed = [self.times[owner].observe(timestamps[start:stop]) for owner, start, stop in runs(owners, len(keys))]
+        stream_times = observed[0] if len(observed) == 1 else np.concatenate(observed)
+        times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, stream_times)
+        return frame_of([keys.alias(KEY), *times, numbers, numbers.alias(ORIGIN)])
+
+
+def _converter(flow: Subtopology) -> RecordConverter:
+    """Return the converter that fits the records of a subtopology's source."""
+    source, root = flow.policy.source, flow.root
+    if not source.changes and (form := row_format(root.value.type)) is not None:
+        if form.key_columns:
+            return RowsWithKeys(source, root.value, form, flow.formats)
+        return AppendedRows(source, root.value, flow.formats, is_table=False)
+    if not source.changes:
+        return PlainRecords(source, root.value, flow.formats, is_table=root.is_table)
+    if (row := captured_row(root)) is not None:
+        return TableChanges(source, row, flow.formats)
+    return StreamChanges(source, root.value, flow.formats)
+
+
+def _with_computed_times(
+    computed: ComputedField, rows: list[Any], places: list[int], rejections: DroppedRecords
+) -> tuple[list[Any], list[int], list[int]]:
+    """Compute each row's event time, and report the rows for which that fails.
+
+    Return the remaining rows, their indexes in the input batch, and their times.
+    """
+    times = {}
+    for index, time in enumerate(computed.of_rows(rows)):
+        try:
+            times[index] = _checked(to_milliseconds(time))
+        except ValueError as error:
+            rejections.fail(places[index], time if isinstance(time, ValueError) else error)
+    return [rows[index] for index in times], [places[index] for index in times], list(times.values())
+
+
+def _are_valid(timestamps: Timestamps) -> bool:
+    return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # as unsigned numbers, negative timestamps are huge
+
+
+def _checked(timestamp: int | None) -> int:
+    if timestamp is None:
+        raise ValueError("the timestamp is None: the field given in timestamp= is null or missing")
+    if not isinstance(timestamp, int) or not 0 <= timestamp <= _LAST_MS:
+        raise ValueError(f"the timestamp is {timestamp}, not a time in milliseconds since 1970")
+    return timestamp

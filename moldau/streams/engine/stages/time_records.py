@@ -1,0 +1,35 @@
+"""Reads the stream times that senders write to the repartition topics of aggregations and stream-table joins."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.state.formats.internal_formats import SourceTimes
+
+
+def without_time_records(records: RecordColumns, times: SourceTimes) -> RecordColumns:
+    """Update `times` from the records that only report stream time, and return the other records.
+
+    The records that report stream time have a null key.
+    """
+    if not records.keys.null_count():
+        return records
+    with_key = []
+    for place, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):
+        if key is None:
+            times.take(value or b"")
+        else:
+            with_key.append(place)
+    return records.only(with_key)
+
+
+def progress_by_partition(times: Mapping[int, SourceTimes]) -> dict[int, TimeProgress]:
+    """Return each partition's combined progress. It is computed only once for partitions with equal reports."""
+    results, previous, progress = {}, None, TimeProgress()
+    for partition, reported in times.items():
+        if previous is None or not reported.equals(previous):
+            previous, progress = reported, reported.progress()
+        results[partition] = progress
+    return results

@@ -1,0 +1,246 @@
+"""Runs the steps that follow a source or a stateful step, and passes their results to the next stateful steps."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.aggregation.partial.partial_aggregates import (
+    OFFSET,
+    PARTITION,
+    RECORDS,
+    Aggregator,
+    PartialAggregates,
+)
+from moldau.streams.aggregation.partial.window_assignment import has_partly_late
+from moldau.streams.columnar.batch import (
+    ORIGIN,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+)
+from moldau.streams.columnar.frames import constant_column
+from moldau.streams.dsl.clock_filters import leads_to_clock_filter
+from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.dsl.windows import Hopping
+from moldau.streams.engine.error_handling import (
+    LATE,
+    NULL_KEY,
+    DroppedRecords,
+    ErrorPolicy,
+    Places,
+    RecordWriter,
+)
+from moldau.streams.engine.frontiers import Frontier, flow_name
+from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.missing_fields import MissingFields
+from moldau.streams.engine.owners import Owners, owners_of, split_batch
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
+from moldau.streams.engine.shuffle import ShuffleWriter
+from moldau.streams.engine.step_runner import StepRunner
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, Timestamps
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.operators.operator import TOPIC
+
+if TYPE_CHECKING:
+    from moldau.streams.engine.stages.aggregation_stage import AggregationStage
+
+    Target = AggregateRepartitioner | AggregationStage | JoinRepartitioner | StreamTableJoin | ShuffleWriter
+
+logger = logging.getLogger("moldau.streams")
+
+
+class Subtopology:
+    """The steps after a source, a join, a table or an operator, up to the next repartitioning.
+
+    One instance serves all partitions of its process.
+    """
+
+    def __init__(
+        self, root: Step, write: RecordWriter, policy: ErrorPolicy, formats: TopicFormats, missing_fields: MissingFields
+    ) -> None:
+        self._missing_fields = missing_fields
+        self.formats = formats
+        self.root = root
+        self.policy = policy
+        self.runner = StepRunner(write, self._forward, formats)
+        self.sinks = self.runner.sinks
+        # By partition: the time up to which the first step's results had been written at the last commit.
+        self.frontiers: dict[int, Frontier] = {}
+        self.moved: set[int] = set()  # the partitions whose frontier has changed; the engine empties this set
+        self.tables: list[AggregationStage] = []  # the aggregations that need no repartitioning
+        self.shuffles: list[ShuffleWriter] = []
+        self._progress: dict[int, TimeProgress] = {}  # the progress from which each frontier was computed
+        self._newest: dict[int, int] = {}  # the highest stream time in the first step's output; empty for sources
+        self._has_joins = False
+        self._targets: dict[int, Target] = {}  # by the id of their step
+        self._before_clock: set[int] = set()  # the keys of the targets that need `TimeProgress.read_ms`
+        self._places: tuple[Timestamps, Timestamps]
+        self._topics: pl.Series | None = None
+        self._has_partly_late = False
+
+    def attach(self, step: Step, target: Target) -> None:
+        """Send the records that reach `step` to a join, an aggregation or an operator's input."""
+        self._targets[id(step)] = target
+        self._has_joins |= isinstance(target, StreamTableJoin)
+        if isinstance(target, ShuffleWriter):
+            self.shuffles.append(target)
+        if leads_to_clock_filter(step):
+            self._before_clock.add(id(step))
+
+    @property
+    def needs_every_commit(self) -> bool:
+        """Whether `commit` must be called even without input. A join tells its table which versions it needs."""
+        return self._has_joins or any(table.needs_every_commit for table in self.tables)
+
+    def close(self, partition: int) -> None:
+        """Forget a partition's progress and its stored results."""
+        for sent in self.runner.sent.values():
+            if stored := sent.stores.pop(partition, None):
+                stored.store.close()
+        self.frontiers.pop(partition, None)
+        self._progress.pop(partition, None)
+        self._newest.pop(partition, None)
+
+    def run(
+        self,
+        batch: ColumnBatch,
+        rejections: DroppedRecords,
+        owners: Owners,
+        places: tuple[Timestamps, Timestamps] | None = None,
+        topics: pl.Series | None = None,
+    ) -> None:
+        """Run the steps on a batch that the first (root) step has produced.
+
+        `owners` has the partition of the task to which each input record belongs. `places` and `topics` say where each
+        was first read. The batch's column ORIGIN holds indexes into all three. An offset of -1 is unknown. Without
+        `places`, all offsets are unknown. Without `topics`, all records are from `policy.source.topic`.
+        """
+        self._places, self._topics = places or (np.full(len(batch), -1), np.full(len(batch), -1)), topics
+        if flow_name(self.root):
+            self._note_newest(batch.frame[STREAM_TIME].to_numpy(), owners_of(batch.frame, owners))
+        self.runner.owners = owners
+        if self.runner.output is not None:
+            self.runner.output.changed(batch, owners)
+        self.runner.run(self.root, batch, rejections)
+
+    def _note_newest(self, times: Timestamps, owners: Owners) -> None:
+        """Record each partition's highest stream time."""
+        if isinstance(owners, int):
+            pairs = [(owners, int(times.max(initial=UNKNOWN)))]
+        else:
+            pairs = list(set(zip(owners.tolist(), times.tolist(), strict=True)))
+        for partition, time in pairs:
+            if time > self._newest.get(partition, UNKNOWN):
+                self._newest[partition] = time
+                if self.frontiers.get(partition, Frontier()).time != UNKNOWN:
+                    self._progress.pop(partition, None)
+
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:
+        """Flush these steps' pending output for a commit, and pass each partition's progress downstream."""
+        if progress != self._progress:
+            self._advance_frontiers(progress)
+        for sent in self.runner.sent.values():
+            sent.commit(progress)
+        without_clock = progress
+        if any(time.read_ms != UNKNOWN for time in progress.values()):
+            without_clock = {partition: TimeProgress(*time[:4]) for partition, time in progress.items()}
+        for key, target in self._targets.items():
+            target.commit(progress if key in self._before_clock else without_clock, now_ms)
+
+    def _advance_frontiers(self, progress: Mapping[int, TimeProgress]) -> None:
+        for partition, time in progress.items() - self._progress.items():
+            old = self.frontiers.get(partition) or Frontier()
+            new = self.frontiers[partition] = old.advanced(self.root, time, self._newest.get(partition, UNKNOWN))
+            if new != old:
+                self.moved.add(partition)
+        self._progress = dict(progress)
+
+    def _warn_of_partly_late(self, table: AggregationNode, frame: pl.DataFrame) -> None:
+        """Warn once if a record is too late for only some of its hopping windows.
+
+        Such a record is not dropped, so no counter shows it.
+        """
+        window = table.group.window
+        if self._has_partly_late or not isinstance(window, Hopping) or window.by_clock:
+            return
+        if has_partly_late(window, table.group.grace_ms, frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy()):
+            self._has_partly_late = True
+            logger.warning(
+                "table %s: a record came after some of its windows had closed, and counts only in the open ones. "
+                "Raise grace=. This is logged only once",
+                table.name,
+            )
+
+    def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Pass a batch to the join, operator or aggregation that is attached to `step`."""
+        self._missing_fields.look_at(step, batch)
+        target = self._targets[id(step)]
+        owners = self.runner.owners
+        if isinstance(target, StreamTableJoin):
+            for matched in target.matched(batch, rejections, owners):
+                self.runner.run(step, matched, rejections)
+        elif isinstance(target, JoinRepartitioner):
+            target.add(batch, rejections, owners)
+        elif isinstance(target, ShuffleWriter):
+            target.add(batch, rejections, owners, self._provenance)
+        elif isinstance(target, AggregateRepartitioner):
+            for parts in self._aggregated(target.aggregator, batch, rejections):
+                target.add(parts)
+        else:  # Without repartitioning, equal keys in different partitions are different groups.
+            for partition, rows in split_batch(batch, owners):
+                for parts in self._aggregated(target.aggregator, rows, rejections):
+                    target.add(parts, partition)
+
+    def _aggregated(
+        self, aggregator: Aggregator, batch: ColumnBatch, rejections: DroppedRecords
+    ) -> Iterator[pl.DataFrame]:
+        """Yield a batch's partial aggregates with their source positions, and report the dropped records."""
+        self._warn_of_partly_late(aggregator.what, batch.frame)
+        for parts in rejections.attempt(batch, partial(self._partial, aggregator)):
+            for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
+                if len(origins):
+                    rejections.count(reason, origins)
+            if len(parts.future):
+                rejections.future(parts.future)
+            frame = parts.frame
+            origins = frame.drop_in_place(ORIGIN).to_numpy()
+            partitions, offsets = (column[origins] for column in self._places)
+            # Partial aggregates store an offset but no topic. Set the offset to -1 (unknown) for records that are not
+            # from this subtopology's source topic.
+            if self._topics is not None:
+                is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
+                offsets = np.where(is_own.to_numpy(), offsets, -1)
+            records = frame.drop_in_place(RECORDS).cast(pl.Int64)
+            yield frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
+
+    def _provenance(self, origins: Places) -> list[pl.Series]:
+        """Return the topic, partition and offset columns for the input records at these indexes."""
+        default = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
+        topics = default if self._topics is None else self._topics[origins]
+        partitions, offsets = (column[origins] for column in self._places)
+        return [topics.alias(TOPIC), pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]
+
+    def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
+        """Compute the partial aggregates of a batch.
+
+        Normally, the records of a group are combined. Each record gets its own partial aggregate instead if a sum may
+        overflow, or if a reduce function raises. A reduce also keeps its records separate if the input stream has
+        `errors="skip"` or `dead_letters`.
+
+        The table merges the separate aggregates in order, so that an error can name the record that fails.
+        """
+        if not aggregator.what.reduces:
+            parts = aggregator.partial(batch, places=self._places)
+            is_huge = aggregator.has_huge_sum(parts.frame)
+            return aggregator.partial(batch, separate=True, places=self._places) if is_huge else parts
+        if not self.policy.source.tolerant:
+            with suppress(Exception):
+                return aggregator.partial(batch)
+        return aggregator.partial(batch, separate=True)

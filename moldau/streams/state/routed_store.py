@@ -1,0 +1,68 @@
+"""Presents the stores of several partitions as one store, so that an operator can run once for all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+import polars as pl
+
+from moldau.streams.columnar.binary import binary, spans_of
+from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.state.keyed_store import KeyedStore
+
+
+class RoutedStore:
+    """Offers the methods of `KeyedStore` that operators use, and sends each call to the store of one partition.
+
+    `owner` extracts from a store key the input key that it belongs to. The caller fills `partitions` with the
+    partition of each such key in the batch. A range must not span several input keys.
+
+    If `owner` returns None, the entry describes a whole partition. Such entries can only be read, and the caller must
+    make sure that they are equal in all stores.
+    """
+
+    def __init__(self, stores: Mapping[int, KeyedStore], owner: Callable[[bytes], bytes | None]) -> None:
+        self.partitions: dict[bytes, int] = {}
+        self.changed: set[int] = set()  # the partitions that were written to; the caller empties this set
+        self._stores = stores
+        self._owner = owner
+        self._first = next(iter(stores.values()))
+        self.view = self._first.view  # Queries read the partitions' own stores instead.
+
+    def _reading(self, key: bytes) -> KeyedStore:
+        owner = self._owner(key)
+        return self._first if owner is None else self._stores[self.partitions[owner]]
+
+    def _writing(self, key: bytes) -> KeyedStore:
+        owner = self._owner(key)
+        assert owner is not None, key
+        partition = self.partitions[owner]
+        self.changed.add(partition)
+        return self._stores[partition]
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._reading(key).get(key)
+
+    def get_many(self, keys: Iterable[bytes], prefix: bytes = b"") -> list[bytes | None]:
+        return [self.get(prefix + key) for key in keys]
+
+    def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
+        return spans_of(binary(self.get_many(keys.to_list(), prefix)))
+
+    def range(self, start: bytes, stop: bytes | None = None, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        return self._reading(start).range(start, stop, reverse=reverse)
+
+    def put_or_delete(self, key: bytes, value: bytes | None = None, expires_ms: int | None = None) -> None:
+        self._writing(key).put_or_delete(key, value, expires_ms)
+
+    put = delete = put_or_delete
+
+    def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
+        for key, value in zip(keys, values, strict=True):
+            self.put_or_delete(prefix + key, value)
+
+    def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
+        self.put_many(keys.to_list(), values.to_list(), prefix)
+
+    def delete_range(self, start: bytes, stop: bytes | None = None) -> None:
+        self._writing(start).delete_range(start, stop)
