@@ -73,6 +73,19 @@ class StreamsConfig:
         doc="The largest change of views that is held back and then written in one commit. A row counts 200 bytes "
         "more than its size.",
     )
+    cut_timeout_ms: int = option(
+        "moldau.cuts.timeout.ms",
+        600_000,
+        at_least=1,
+        at_most=LONG_MAX,
+        doc="How long views wait if capture stops inside a database transaction. They then show a part of it.",
+    )
+    cut_step_records: int = option(
+        "moldau.cuts.step.records",
+        100_000,
+        at_least=1,
+        doc="How many records of a captured backlog are applied to views at once. A transaction is never split.",
+    )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",
         60_000,

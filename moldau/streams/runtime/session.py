@@ -40,6 +40,7 @@ from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.bypassed_topics import BypassedTopics
+from moldau.streams.runtime.cuts.barrier import CutBarrier, joined_sources
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.membership import GroupMembership
@@ -84,6 +85,9 @@ _PIECE_S = 0.3
 # slow.
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096
 _SLOW_PIECE_S = 1.0  # If a piece took longer than this, it may have caused a transaction timeout.
+# After a commit at a cut, the next commit may come this share of an interval early. The session then falls into the
+# rhythm of capture's commits, instead of adding a wait of its own to each.
+_CUT_LEAD_SHARE = 0.25
 _STALE_GENERATION = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
 _GENERATION_TRIES = 4
 
@@ -142,6 +146,9 @@ class WorkerSession:
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
         self._barrier: TableBarrier
+        self.cuts = CutBarrier(connection, self._reader, options, once=worker.once)
+        self.ungated: dict[str, str] = {}  # the topics whose cuts the plan cannot use, with the reason
+        self._gated: set[str] = set()
         self._bypassed: BypassedTopics
         self._fetched_s = 0.0  # when the latest records arrived
         self._input_end: InputEnd
@@ -195,12 +202,14 @@ class WorkerSession:
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         self._input_end = InputEnd(self._worker.connection, engine)
         self._bypassed = BypassedTopics(self._worker.connection, engine, self._reader)
+        self.ungated = joined_sources(engine)
+        self._gated = engine.consistent_topics - self.ungated.keys()
         clean = False
         try:
             self.writer.open(known_topic=next(iter(engine.plan.inputs), ""))
             self._global_tables.load(self._worker.stopping)
             self.group.subscribe(engine)
-            due = quiet_until_s = time.monotonic()
+            due = cut_due = quiet_until_s = time.monotonic()
             is_busy = False
             while not self._worker.stopping.is_requested and not self._certificates.is_outdated():
                 self.group.poll()
@@ -212,7 +221,8 @@ class WorkerSession:
                 is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
                 is_due = is_due and not self._is_feeding_live_input()
                 is_due = is_due or (self._ends_itself and self._is_drained() and not self._awaits_own_writes())
-                if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
+                is_at_cut = not self._parts and self.cuts.wants_commit(is_early=time.monotonic() < cut_due)
+                if self.group.owns_partitions and (is_due or is_at_cut or engine.is_full or self._is_full()):
                     began_s = self._fetched_s if self._fed and self._is_live() else time.monotonic()
                     began_s = max(began_s, min(due, time.monotonic()))
                     is_busy = self.commit() or not self._is_drained()
@@ -224,6 +234,8 @@ class WorkerSession:
                     engine.memory.enforce()
                     self._worker.snapshots.take(engine.states)
                     due = self._next_commit_s(began_s)
+                    if is_at_cut and self._is_live():
+                        due = cut_due = due - _CUT_LEAD_SHARE * self._commit_interval_s
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
@@ -236,6 +248,8 @@ class WorkerSession:
                 self.commit()
             if self.once:
                 self._warn_of_open_transactions()
+                for topic in sorted(engine.incomplete_topics):
+                    logger.warning("%s ends inside a database transaction, which a later run applies to views", topic)
             clean = True
         finally:
             self._end(clean=clean)
@@ -249,11 +263,12 @@ class WorkerSession:
         return bool(self._parts) and time.monotonic() < self._fetched_s + _READ_S and self._has_fetched_all()
 
     def _has_fetched_all(self) -> bool:
-        return not self._waiting and len(self._reader.drained()) + len(self._bypassed.parked) >= len(self.group.open)
+        fetched = len(self.group.open) + len(self.cuts.cut_partitions) - len(self._bypassed.parked)
+        return not self._waiting and len(self._reader.drained()) >= fetched
 
     def _is_drained(self) -> bool:
         """Return whether all known records were fed to the engine, and the engine has no backlog."""
-        has_unfed = self._parts or self._barrier.positions or not self._has_fetched_all()
+        has_unfed = self._parts or self._barrier.positions or self.cuts.has_unread or not self._has_fetched_all()
         return not (has_unfed or self._engine.has_more_work)
 
     def _awaits_own_writes(self) -> bool:
@@ -345,9 +360,11 @@ class WorkerSession:
             self._reader.seek(ready)
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
         if not self._parts:
+            self._gate_sources()
             try:
                 read = self._reader.read if self.once else self._reader.read_current
                 parts = self._barrier.passed(read(timeout_s))
+                parts = self.cuts.passed(parts, self._waiting, time.time_ns() // 1_000_000)
                 self._fetched_s = time.monotonic()
                 self._parts.extend(piece for part in parts for piece in pieces(part, self._piece_records(part[:2])))
             except OffsetOutOfRange as gone:
@@ -370,6 +387,10 @@ class WorkerSession:
             self._feed()
         elif self.group.must_renew_offsets:
             self._check_history()  # check now, because committing would erase the signs of a restored backup
+
+    def _gate_sources(self) -> None:
+        """Read the sources of consistent outputs from cut to cut, while this process owns all partitions."""
+        self.cuts.gate_topics(self._gated if self._engine.is_alone else ())
 
     def _prepare_handover(self) -> None:
         """Find out which repartition topics must be read before the engine can bypass them."""
@@ -496,8 +517,13 @@ class WorkerSession:
         """Commit the outputs, state changes and offsets since the last commit. Return whether there were any."""
         self.group.watch.check(has_records=self._fed)
         now_ms = time.time_ns() // 1_000_000
-        unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
+        self._gate_sources()
+        unfed = self._barrier.positions | self.cuts.positions
+        unfed |= {part[:2]: part.position for part in reversed(self._parts)}
         reached = {**self._reader.positions, **unfed}
+        for place in self.cuts.cut_partitions:
+            reached.pop(place, None)
+        self._engine.incomplete_topics = self.cuts.commit(self._waiting | reached)
         advanced = dict(reached.items() - self._processed.items())
         self._prepare_handover()
         self._engine.reached(reached)
@@ -579,6 +605,7 @@ class WorkerSession:
         """Stop fetching these partitions, and discard their records that were fetched but not yet fed."""
         self._reader.forget(gone)
         self._barrier.forget(gone)
+        self.cuts.forget(gone)
         for place in gone:
             self._bypassed.parked.pop(place, None)
         if self._parts and self._parts[0][:2] in gone:
@@ -599,6 +626,8 @@ class WorkerSession:
         self._waiting[place] = self._processed[place] = offset
 
     def stop_reading(self, gone: set[Partition]) -> None:
+        if gone:
+            self.cuts.gate_topics(())  # another owner may move the positions
         self._forget(gone)
         for place in gone:
             self._waiting.pop(place, None)

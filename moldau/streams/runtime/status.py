@@ -18,11 +18,13 @@ from msgspec import structs
 from moldau.client.pipeline.model import NodeState, RecordPosition
 from moldau.client.pipeline.reports import (
     STATUS_PATH,
+    Consistency,
     ProgramReport,
     RestoreProgress,
     TableReport,
     TopologyStep,
     earliest_watermarks,
+    weakest_consistency,
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
@@ -48,6 +50,7 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph, topics_of
+from moldau.streams.runtime.guarantee import consistency
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.queries.column_origins import table_origins
 from moldau.streams.runtime.queries.queried_tables import (
@@ -58,7 +61,7 @@ from moldau.streams.runtime.queries.queried_tables import (
 )
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group
-from moldau.worker.failures import LastFailure, readable_errors
+from moldau.worker.failures import LastFailure, readable_errors, reported_error
 from moldau.worker.rest import RestRequest, RestRoute, route
 
 
@@ -115,6 +118,9 @@ class ProgramStatus:
             return structs.replace(self._described, errors=errors, restore=worker.edits.progress)
         waiting = NodeState.REBALANCING if session.has_run and problem is None else NodeState.STARTING
         times = {} if worker.engine is None else worker.engine.watermarks()
+        # These problems concern only some views, so the program is degraded but still running.
+        view_problems = [session.cuts.problem, "" if worker.engine is None else worker.engine.output_problem]
+        errors += [reported_error(text) for text in view_problems if text]
         numbered = zip(self._described.steps, self._numbers, strict=True)
         return structs.replace(
             self._described,
@@ -126,7 +132,16 @@ class ProgramStatus:
             dropped={reason: count for reason, count in session.dropped.items() if count},
             rounded_values=worker.plan.rounding.count,
             errors=errors,
+            consistency=self._consistency(),
         )
+
+    def _consistency(self) -> Consistency | None:
+        """Return the guarantee of this process, or None while it processes no partitions."""
+        engine, session = self._worker.engine, self._worker.session
+        if engine is None or session is None or not (session.group.is_running and session.group.open):
+            return None
+        obstacles = session.cuts.obstacles | session.ungated
+        return consistency(engine.consistent_topics, obstacles, engine.eventual_outputs, is_alone=engine.is_alone)
 
     def _is_past(self, record: RecordPosition | None) -> bool:
         """Return whether the program is running and is past `record`. An earlier process failed on that record."""
@@ -153,6 +168,7 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
         restore=restore if restores else None,
         processes=processes,
         rounded_values=sum(report.rounded_values for report in reports),
+        consistency=weakest_consistency(reports),
         **counters,
     )
 

@@ -15,6 +15,7 @@ from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.client.model import PartitionKey
 from moldau.core.base.errors import MoldauError
+from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.cuts.follower import CutFollower
 from moldau.streams.runtime.cuts.gate import Offsets
@@ -82,11 +83,16 @@ class CutBarrier:
         return has_cuts or bool(self._unchecked or self._released)
 
     @property
-    def awaits_commit(self) -> bool:
-        """Whether all records of a step were released, and the next step waits for their commit."""
+    def cut_partitions(self) -> list[PartitionKey]:
+        """The partitions that the barrier has added to the session's reader."""
+        return [follower.cut_partition for follower in self._followers.values()]
+
+    def wants_commit(self, *, is_early: bool) -> bool:
+        """Return whether all records of a step were released. If it `is_early`, another step must be waiting too."""
         return any(
-            follower.gate.upcoming and follower.gate.awaits_commit and follower.gate.is_at_cut(follower.fetched)
+            follower.gate.is_at_cut(follower.fetched)
             for follower in self._followers.values()
+            if follower.gate.awaits_commit and (follower.gate.upcoming or not is_early)
         )
 
     def passed(self, fetched: list[FetchedPartition], waiting: Offsets, now_ms: int) -> list[FetchedPartition]:
@@ -236,6 +242,18 @@ class CutBarrier:
                 "of a database transaction; check the capture connector"
             )
         self.problem = problem
+
+
+def joined_sources(engine: StreamEngine) -> dict[str, str]:
+    """Return the topics that cannot be gated because of a stream-table join, each with that reason.
+
+    Such a stream waits for the end of the table. A gate would make the table wait for the stream.
+    """
+    topics: set[str] = set()
+    for topic in engine.plan.inputs:
+        if awaited := engine.join_tables.awaited(topic, 0):
+            topics.update([topic], (table for table, _ in awaited))
+    return dict.fromkeys(topics, "cuts are not used for the inputs of a stream-table join")
 
 
 def _listed(topics: Collection[str]) -> str:

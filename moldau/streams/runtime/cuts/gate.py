@@ -136,7 +136,7 @@ class CutGate:
         """Remove and return the held records before the target, with the markers and aborted records after them."""
         ends = (self.target or self._start).ends
         released = []
-        for partition, parts in list(self._held.items()):
+        for partition, parts in sorted(self._held.items()):  # the session merges adjacent parts of a topic
             while parts and (part := _take_before(parts, ends[partition])):
                 released.append(part)
                 self._held_bytes[partition] -= _size(part)
