@@ -520,7 +520,9 @@ class TestDriver:
 
     def _log(self, topic: str) -> list[list[DriverRecord]]:
         """Return the records of each partition of an in-memory topic, creating the topic on first use."""
-        return self._topics.setdefault(topic, [[] for _ in range(self._partitions)])
+        if topic not in self._topics:
+            self._topics[topic] = [[] for _ in range(self._partitions)]
+        return self._topics[topic]
 
     def _write(
         self,

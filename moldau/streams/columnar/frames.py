@@ -67,7 +67,7 @@ def filter_rows(frame: pl.DataFrame, condition: pl.Expr | pl.Series) -> pl.DataF
 
 def take_rows(frame: pl.DataFrame, indexes: npt.NDArray[Any]) -> pl.DataFrame:
     """Return the rows at `indexes`, which must not be negative."""
-    if len(indexes) == frame.height and (indexes[1:] > indexes[:-1]).all():
+    if len(indexes) == frame.height and not np.count_nonzero(indexes[1:] <= indexes[:-1]):
         return frame.rechunk()
     return frame_of(take_columns(frame.get_columns(), indexes))
 
@@ -108,6 +108,14 @@ def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
         return [default] * frame.height
     column = frame[name]
     return (column.fill_null(default) if column.null_count() and default is not None else column).to_list()
+
+
+def array_column(name: str, values: npt.NDArray[np.int64]) -> pl.Series:
+    """Convert an array to a column. This is faster than `pl.Series` for a few values that are all equal."""
+    is_small = 0 < len(values) < QUERY_ROWS and values.dtype == np.int64
+    if is_small and values.tobytes() == values[:1].tobytes() * len(values):
+        return constant_column(name, int(values[0]), pl.Int64, len(values))
+    return pl.Series(name, values)
 
 
 def constant_column(name: str, value: int | str | bytes | None, dtype: Any, count: int) -> pl.Series:

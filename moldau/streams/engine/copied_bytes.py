@@ -11,6 +11,7 @@ from itertools import repeat
 import polars as pl
 
 from moldau.serialization.wire_format import UNIQUE_IDS_FROM
+from moldau.streams.columnar.binary import single
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.value_decoders import schema_ids
@@ -31,7 +32,7 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
     has_keys = records.keys.null_count() < len(records)
     # Keys may be copied undecoded regardless of the value format.
-    copies_keys = has_keys and records.keys.bin.starts_with(_SMALL_ID).any()
+    copies_keys = has_keys and _has_small_id(records.keys)
     if origins is None or not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
     copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
@@ -45,3 +46,8 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
         added = origins.added_headers(topic, key, value, headers)
         marked.append(pack_headers([*headers, *added]) if added else cell)
     return headers_column(marked)
+
+
+def _has_small_id(keys: pl.Series) -> bool:
+    """Return whether any key starts like an imported schema id. A comparison rules most batches out without a query."""
+    return (keys < single(b"\1")).any() and keys.bin.starts_with(_SMALL_ID).any()

@@ -198,7 +198,7 @@ class ShuffleWriter:
         # Reuse only small values. A large value is encoded again, which removes its undeclared fields. It is then more
         # likely to fit in the repartition topic.
         original = batch.original_json() if self._reuses_json else None
-        if original is not None and (original.bin.size() <= CHUNK_BYTES).all():
+        if original is not None and _are_small(original):
             return original
         if (values := json_column(batch)) is None:
             values = self._encode(batch.selected())
@@ -270,6 +270,11 @@ def _tells_senders_apart(node: TopologyNode) -> bool:
     if isinstance(node, StoredAggregationNode):
         return node.becomes_final
     return not isinstance(node, _IGNORE_SENDERS) and combination_of(node) is None
+
+
+def _are_small(values: pl.Series) -> bool:
+    """Return whether each value fits into a chunk."""
+    return values.estimated_size() <= CHUNK_BYTES or (values.bin.size() <= CHUNK_BYTES).all()
 
 
 def _has_user_values(plan: InputPlan) -> bool:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from enum import Enum
-from functools import partial
+from functools import cache, partial
 
 import numpy as np
 import polars as pl
@@ -30,7 +30,7 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
     row_numbers,
 )
-from moldau.streams.columnar.frames import cells, take_rows
+from moldau.streams.columnar.frames import cells, drop_columns, take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -98,6 +98,9 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
+        # These two functions search all later steps, which is too slow to repeat for each batch.
+        self._calls_functions = cache(calls_functions)
+        self._needs_old_values = cache(needs_old_values)
         self.sent: dict[Step, SentResults] = {}  # the results kept for later retraction, by receiving step
         # The retractions at these indexes of the current batch may fail without harm, because all the results to
         # retract are stored in `sent`.
@@ -109,7 +112,7 @@ class StepRunner:
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Run the steps after `step` on its output `batch`."""
         if step.is_updating and CHANGE in batch.frame.columns:
-            rejections.mark_old_values(batch.frame[ORIGIN].filter(batch.frame[CHANGE] < 0).to_numpy())
+            rejections.mark_old_values(batch.frame[ORIGIN].to_numpy().compress(batch.frame[CHANGE].to_numpy() < 0))
         if self.sent and not isinstance(step.what, JoinNode):
             self._run_with_sent_results(step, batch, rejections)
         else:
@@ -138,7 +141,7 @@ class StepRunner:
             # A user's function may mutate its values, so each branch gets a copy. The last branch needs no copy, unless
             # an earlier branch is still buffering the values.
             is_held = len(step.next) > 1 and (self.output is not None or any(sent.held for sent in self.sent.values()))
-            needs_copy = (is_held or following is not step.next[-1]) and calls_functions(following)
+            needs_copy = (is_held or following is not step.next[-1]) and self._calls_functions(following)
             for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
                 self._apply(step, following, piece, rejections)
 
@@ -157,7 +160,7 @@ class StepRunner:
             is_stored = np.isin(batch.frame[ORIGIN].to_numpy(), list(rejections.replaced))
             if not len(batch := batch.having(take_rows(batch.frame, np.flatnonzero(~is_stored)))):
                 return
-        elif CHANGE in batch.frame.columns and not plans and not needs_old_values(following):
+        elif CHANGE in batch.frame.columns and not plans and not self._needs_old_values(following):
             batch = without_old_values(_settled(batch, step))
         if isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
             for piece in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
@@ -325,7 +328,7 @@ def _handed_over(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
     if isinstance(operator, AsyncNode):
         return with_row_keys(batch)
     is_needed = isinstance(operator, OperatorNode) and operator.takes_row_keys
-    return batch if is_needed else batch.having(batch.frame.drop(ROW_KEY))
+    return batch if is_needed else batch.having(drop_columns(batch.frame, ROW_KEY))
 
 
 def _is_sink(step: Step) -> bool:

@@ -25,7 +25,7 @@ from moldau.streams.columnar.batch import (
     TIME,
     ColumnBatch,
 )
-from moldau.streams.columnar.frames import constant_column
+from moldau.streams.columnar.frames import array_column, constant_column
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.topology import AggregationNode, Step
 from moldau.streams.dsl.windows import Hopping
@@ -225,7 +225,7 @@ class Subtopology:
         default = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
         topics = default if self._topics is None else self._topics[origins]
         partitions, offsets = (column[origins] for column in self._places)
-        return [topics.alias(TOPIC), pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]
+        return [topics.alias(TOPIC), array_column(PARTITION, partitions), array_column(OFFSET, offsets)]
 
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.

@@ -21,6 +21,7 @@ from moldau.streams.columnar.records import Numbers, ValueSpans
 _LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
+_SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
 _ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
 _ONE_ENTRY = Struct("=qiii")
@@ -162,7 +163,8 @@ class PackedEntries:
             return first, begin
         for array, used in (self.entries, self.count), (self._data, self.size):
             if used > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
-                array.resize(used + used // 32, refcheck=False)
+                spare = max(used // 32, min(used // 4, _SPARE_BYTES // array.itemsize))
+                array.resize(used + spare, refcheck=False)
                 self._renew_views()
         return first, begin
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, spans_of
+from moldau.streams.columnar.binary import spans_of_list
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
 
@@ -47,7 +47,7 @@ class RoutedStore:
         return [self.get(prefix + key) for key in keys]
 
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
-        return spans_of(binary(self.get_many(keys.to_list(), prefix)))
+        return spans_of_list(self.get_many(keys.to_list(), prefix))
 
     def range(self, start: bytes, stop: bytes | None = None, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._reading(start).range(start, stop, reverse=reverse)

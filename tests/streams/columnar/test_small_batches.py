@@ -58,6 +58,7 @@ def test_column_operations(dice):
             *(binary.taken(ours, at) for at in (numbers, numbers - 1, np.arange(size), np.arange(size - 1))),
             frames.are_same(ours, theirs),
             *(frames.filter_rows(frame, condition).rows() for condition in conditions),
+            *(frames.array_column("n", values) for values in (numbers, np.full(size, -1))),
             batch.row_numbers("n", size),
             keys.group_keys(ours.to_frame(), nulls=True),
             keys.partitions_of(ours.drop_nulls(), 7),

@@ -170,7 +170,9 @@ class OperatorStage(Stage):
         self.is_due = True
         self._handover.count(frame)
         if self._key_forms is not None and not self._key_forms.is_decided:
-            self._key_forms.add(sender.input, *frame[GROUP_KEY].drop_nulls().head(SAMPLE_KEYS))
+            keys = frame[GROUP_KEY]
+            keys = keys.drop_nulls() if keys.null_count() else keys
+            self._key_forms.add(sender.input, *keys.head(SAMPLE_KEYS).to_list())
         self._new.append(InputRows(sender, frame, owners))
 
     def report(self, partitions: Collection[int], report: ProgressReport) -> None:
