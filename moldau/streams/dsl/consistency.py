@@ -73,8 +73,7 @@ class ConsistencyPlan:
         obstacle = next(
             (step for step in stateful if not _is_immediate(step) or self._topics[step] in self._joining), None
         )
-        aggregation = aggregation_of(stateful[0])
-        if obstacle or not output.is_table or (aggregation and aggregation.group.emits_each):
+        if obstacle or not output.is_table or emits_each_record(stateful[0]):
             if isinstance(output.what, SinkNode):
                 self.eventual[output.what.topic] = (obstacle or stateful[0]).label
             return
@@ -95,10 +94,29 @@ class ConsistencyPlan:
         return steps
 
 
+def emits_each_record(step: Step) -> bool:
+    """Return whether a step passes on the results of `emit="record"`, which must not be reduced to net changes."""
+    if aggregation := aggregation_of(step):
+        return aggregation.group.emits_each
+    passes_on = not step.inputs or isinstance(step.what, MergeNode | OutputKeysNode)
+    return passes_on and any(map(emits_each_record, _inputs(step)))
+
+
+def _reads_only_tables(step: Step) -> bool:
+    """Return whether all sources of a step are tables. Their partitions count as idle, so no step waits for them."""
+    return step.is_table if isinstance(step.what, SourceNode) else all(map(_reads_only_tables, _inputs(step)))
+
+
+def _inputs(step: Step) -> list[Step]:
+    return [source.step for source in step.inputs] or ([step.previous] if step.previous else [])
+
+
 def _is_immediate(step: Step) -> bool:
     """Return whether a stateful step's results are complete as soon as it has processed its input."""
     match step.what:
-        case MergeNode(is_ordered=waits) | OverNode(is_timed=waits):
+        case MergeNode(is_ordered=waits):
+            return not waits or _reads_only_tables(step)
+        case OverNode(is_timed=waits):
             return not waits
         case StreamJoinNode(is_eager=is_eager, sides=sides):
             return is_eager or not any(side.is_outer for side in sides)

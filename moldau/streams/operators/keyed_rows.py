@@ -17,6 +17,7 @@ from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, ROW_KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells
+from moldau.streams.dsl.consistency import emits_each_record
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
@@ -47,6 +48,7 @@ class _KeyUpdate:
     claims: dict[bytes, bytes | None] = field(default_factory=dict)
     last_inserted: bytes | None = None  # the original key of the last inserted row; None if it was retracted again
     has_repeats: bool = False  # whether one input row produced this key more than once
+    has_outdated: bool = False  # whether a value was inserted and then retracted
 
 
 class _ClaimedKeys(StoredTable):
@@ -71,6 +73,7 @@ class _ClaimedKeys(StoredTable):
                 update.has_repeats |= update.claims.get(row_key) is not None
                 update.claims[row_key], update.last_inserted = value, row_key
             else:
+                update.has_outdated |= update.claims.get(row_key) is not None
                 update.claims[row_key] = None
                 if update.last_inserted == row_key:
                     update.last_inserted = None
@@ -133,8 +136,8 @@ class KeyedRows(_ClaimedKeys):
 class OutputKeys(_ClaimedKeys):
     """Keeps an output topic correct when several rows can have the same key.
 
-    Every new value is passed on. When a row is deleted or gets another key, its old key must be updated in the topic.
-    If another row still has the old key, that row is written. Otherwise a tombstone is written.
+    Each row's newest value in a commit is passed on. When a row is deleted or gets another key, its old key must be
+    updated in the topic. If another row still has the old key, that row is written. Otherwise a tombstone is written.
     """
 
     def __init__(self, node: OutputKeysNode, context: OperatorContext) -> None:
@@ -142,11 +145,12 @@ class OutputKeys(_ClaimedKeys):
         super().__init__(context)
         self._is_routed = node.is_routed
         self._results = RowChanges(context)
-        self._inserts: list[pl.DataFrame] = []
+        self._writes_outdated = emits_each_record(context.plan.step)
+        self._changes: list[pl.DataFrame] = []
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer the new values for the output topic, and track which rows have each output key."""
-        self._inserts.append(frame.filter(pl.col(CHANGE) > 0) if CHANGE in frame else frame)
+        self._changes.append(frame)
         frame = frame.drop_nulls(GROUP_KEY) if frame[GROUP_KEY].null_count() else frame
         keys = frame[GROUP_KEY].to_list()
         if self._is_routed:
@@ -155,9 +159,13 @@ class OutputKeys(_ClaimedKeys):
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Emit the new values. For each key that has lost its row, emit a remaining row or a tombstone."""
-        inserts, updates, self._inserts, self._updates = self._inserts, self._updates, [], {}
-        for frame in inserts:
-            self._context.emit(frame, frame[VALUE].to_list())
+        changes, self._changes = self._changes, []
+        updates, self._updates = self._updates, {}
+        if not self._writes_outdated and any(update.has_outdated for update in updates.values()):
+            changes = self._without_outdated(changes)
+        for frame in changes:
+            inserts = frame.filter(pl.col(CHANGE) > 0) if CHANGE in frame else frame
+            self._context.emit(inserts, inserts[VALUE].to_list())
         for stored_key, update in updates.items():
             remaining = update_claims(self._context.store, stored_key, update.claims).new
             if update.last_inserted is None:
@@ -168,6 +176,21 @@ class OutputKeys(_ClaimedKeys):
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return ((key.removeprefix(self._topic_prefix(key)), row) for key, row in super().rows(window, start, stop))
+
+    def _without_outdated(self, changes: Sequence[pl.DataFrame]) -> list[pl.DataFrame]:
+        """Return the changes without the values that a later one of them retracts."""
+        retracted = set()
+        current = []
+        for frame in reversed(changes):
+            topics = map(self._topic_prefix, frame[VALUE])
+            row_ids = zip(topics, frame[GROUP_KEY], cells(frame, ROW_KEY, b""), strict=False)
+            are_current = []
+            for row_id, change in reversed(list(zip(row_ids, cells(frame, CHANGE, 1), strict=False))):
+                if change < 0 and row_id[1] is not None:  # a record without a key replaces nothing
+                    retracted.add(row_id)
+                are_current.append(row_id not in retracted)
+            current.append(frame.filter(pl.Series(are_current[::-1], dtype=pl.Boolean)))
+        return current[::-1]
 
     def _topic_prefix(self, data: bytes) -> bytes:
         """Return the topic name and separator at the start of `data`. The result is empty for a fixed output topic."""

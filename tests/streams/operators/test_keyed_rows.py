@@ -171,3 +171,26 @@ def test_merged_rows_that_share_a_new_key_leave_it_one_by_one() -> None:
     for key, value in ("x", 4), ("y", 14), ("x", None):
         driver.send("a", value, key=key)
     assert driver.read("out")[-1].json() == 14
+
+
+def test_a_topic_gets_the_last_value_of_each_row_in_a_commit() -> None:
+    app = App("test")
+    app.table("users", value=User, changes="debezium").with_key("desk").to("out")
+    driver = TestDriver(app)
+    for user in User("ann", 1), User("bob", 2), User("ann", 2):
+        event = {"op": "u", "before": None, "after": user, "source": {"table": "users"}}
+        driver.put("users", event, key=f'{{"name":"{user.name}"}}')
+    driver.run()
+    written = [record.decode(User) for record in driver.read("out") if record.value]
+    assert sorted((user.name, user.desk) for user in written) == [("ann", 2), ("bob", 2)]
+
+
+def test_a_new_key_keeps_the_result_of_each_record() -> None:
+    app = App("test")
+    counts = app.stream("users", value=User).group_by("name").aggregate("logins", n=count(), emit="record")
+    counts.with_key("user-" + col("name")).to("out")
+    driver = TestDriver(app)
+    for _ in range(3):
+        driver.put("users", User("ann", 1))
+    driver.run()
+    assert [record.json()["n"] for record in driver.read("out")] == [1, 2, 3]
