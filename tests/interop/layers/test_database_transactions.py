@@ -122,6 +122,7 @@ def test_the_sums_of_pgbench_balance_in_every_commit_through_kills(tmp_path):
         server, schema, run, settings = postgresql(stack)
         pgbench = str(server.programs / "pgbench")
         subprocess.run([pgbench, "-i", "-q", server.address], check=True, capture_output=True)
+        run("ALTER TABLE pgbench_history REPLICA IDENTITY FULL")
         load = stack.enter_context(subprocess.Popen([pgbench, "-n", "-c2", "-R50", "-T1000000", server.address]))
         stack.callback(load.kill)
         broker = stack.enter_context(chosen(tmp_path / "broker", SETTINGS))
