@@ -30,10 +30,11 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
     row_numbers,
 )
-from moldau.streams.columnar.frames import cells, drop_columns, take_rows
+from moldau.streams.columnar.frames import cells, constant_column, drop_columns, select_columns, take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.direct_views import DirectViewNode
 from moldau.streams.dsl.sent_results import SentPlan, ignores_old_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import (
@@ -65,6 +66,7 @@ from moldau.streams.dsl.topology import (
     needs_retractions,
 )
 from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
+from moldau.streams.engine.outputs.net_changes import net_changes, new_rows
 from moldau.streams.engine.outputs.table_output import TableOutput
 from moldau.streams.engine.owners import Owners, split_batch
 from moldau.streams.engine.removed_rows import (
@@ -208,6 +210,8 @@ class StepRunner:
                 yield batch.having(batch.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times))))
             case MapNode():
                 yield mapped(what, step.value, batch, rejections, skips_old_values=ignores_old_values(step))
+            case DirectViewNode():
+                yield from self._view_rows(what, step, batch, rejections)
             case SelectNode():
                 yield from attempted(batch, rejections, partial(self._evaluator.selected, what, step.value))
             case KeyNode():
@@ -227,6 +231,16 @@ class StepRunner:
                     yield self.sinks.encoded(what, step.value, routed, rejections)
             case EncodeNode():
                 yield self.sinks.encoded(what, step.value, batch, rejections)
+
+    def _view_rows(
+        self, what: DirectViewNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords
+    ) -> Iterator[ColumnBatch]:
+        """Yield the rows of a direct view that a change of its aggregation inserts, updates or deletes."""
+        for selected in attempted(batch, rejections, partial(self._evaluator.selected, what, step.value)):
+            changes = net_changes(selected, step)
+            if self.output is not None:
+                self.output.changed(step, changes, self.owners)
+            yield new_rows(changes)
 
     def _branch(self, arms: Sequence[Step], batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Send each record to the first arm whose condition it meets."""
@@ -366,8 +380,8 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     """
     what = table.what
     assert isinstance(what, AggregationNode)
-    keys = group_keys(results.select(list(what.group.kinds)), nulls=what.group.has_nulls)
-    times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
+    keys = group_keys(select_columns(results, what.group.kinds), nulls=what.group.has_nulls)
+    times = constant_column(TIME, now, pl.Int64, len(keys)) if what.group.window is None else results[WINDOW_END] - 1
     numbers = [row_numbers(name, len(keys)) for name in (ROW, ORIGIN)]
     # The stream time equals the timestamp, so that a result never counts as late.
     columns = [keys.alias(KEY), times.alias(TIME), times.alias(STREAM_TIME), *numbers]
@@ -375,4 +389,4 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
         columns += [results[name] for name in (CHANGE, HEADERS) if name in results]
         return ColumnBatch(pl.DataFrame(columns), table.value, values)
-    return ColumnBatch(results.with_columns(columns), table.value, lambda: table.value.from_columns(results))
+    return ColumnBatch(results.hstack(columns), table.value, lambda: table.value.from_columns(results))

@@ -40,7 +40,7 @@ from moldau.streams.engine.error_handling import (
 from moldau.streams.engine.frontiers import Frontier, flow_name
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
-from moldau.streams.engine.owners import Owners, owners_of, split_batch
+from moldau.streams.engine.owners import Owners, owners_of
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
@@ -127,7 +127,7 @@ class Subtopology:
             self._note_newest(batch.frame[STREAM_TIME].to_numpy(), owners_of(batch.frame, owners))
         self.runner.owners = owners
         if self.runner.output is not None:
-            self.runner.output.changed(batch, owners)
+            self.runner.output.changed(self.root, batch, owners)
         self.runner.run(self.root, batch, rejections)
 
     def _note_newest(self, times: Timestamps, owners: Owners) -> None:
@@ -191,19 +191,18 @@ class Subtopology:
         elif isinstance(target, ShuffleWriter):
             target.add(batch, rejections, owners, self._provenance)
         elif isinstance(target, AggregateRepartitioner):
-            for parts in self._aggregated(target.aggregator, batch, rejections):
+            for parts, _ in self._aggregated(target.aggregator, batch, rejections, 0):
                 target.add(parts)
         else:  # Without repartitioning, equal keys in different partitions are different groups.
-            for partition, rows in split_batch(batch, owners):
-                for parts in self._aggregated(target.aggregator, rows, rejections):
-                    target.add(parts, partition)
+            for parts, partitions in self._aggregated(target.aggregator, batch, rejections, owners):
+                target.add(parts, partitions)
 
     def _aggregated(
-        self, aggregator: Aggregator, batch: ColumnBatch, rejections: DroppedRecords
-    ) -> Iterator[pl.DataFrame]:
-        """Yield a batch's partial aggregates with their source positions, and report the dropped records."""
+        self, aggregator: Aggregator, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners
+    ) -> Iterator[tuple[pl.DataFrame, Owners]]:
+        """Yield a batch's partial aggregates with their source positions and owners, and report the dropped records."""
         self._warn_of_partly_late(aggregator.what, batch.frame)
-        for parts in rejections.attempt(batch, partial(self._partial, aggregator)):
+        for parts in rejections.attempt(batch, partial(self._partial, aggregator, owners)):
             for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
                 if len(origins):
                     rejections.count(reason, origins)
@@ -218,7 +217,8 @@ class Subtopology:
                 is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
                 offsets = np.where(is_own.to_numpy(), offsets, -1)
             records = frame.drop_in_place(RECORDS).cast(pl.Int64)
-            yield frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
+            frame = frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
+            yield frame, owners if isinstance(owners, int) else owners[origins]
 
     def _provenance(self, origins: Places) -> list[pl.Series]:
         """Return the topic, partition and offset columns for the input records at these indexes."""
@@ -227,7 +227,7 @@ class Subtopology:
         partitions, offsets = (column[origins] for column in self._places)
         return [topics.alias(TOPIC), array_column(PARTITION, partitions), array_column(OFFSET, offsets)]
 
-    def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
+    def _partial(self, aggregator: Aggregator, owners: Owners, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.
 
         Normally, the records of a group are combined. Each record gets its own partial aggregate instead if a sum may
@@ -236,11 +236,12 @@ class Subtopology:
 
         The table merges the separate aggregates in order, so that an error can name the record that fails.
         """
+        compute = partial(aggregator.partial, batch, owners=None if isinstance(owners, int) else owners)
         if not aggregator.what.reduces:
-            parts = aggregator.partial(batch, places=self._places)
+            parts = compute(places=self._places)
             is_huge = aggregator.has_huge_sum(parts.frame)
-            return aggregator.partial(batch, separate=True, places=self._places) if is_huge else parts
+            return compute(separate=True, places=self._places) if is_huge else parts
         if not self.policy.source.tolerant:
             with suppress(Exception):
-                return aggregator.partial(batch)
-        return aggregator.partial(batch, separate=True)
+                return compute()
+        return compute(separate=True)

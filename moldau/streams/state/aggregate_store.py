@@ -22,6 +22,7 @@ from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_groups import group_pages
+from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.spilled_rows import SpilledRows, is_sortable, spilled_windows
 
@@ -46,6 +47,10 @@ class AggregateView:
         if known is None or known[0] is not windows:
             known = self._sorted = windows, sorted(window for window in windows if window not in self.retired)
         return known[1]
+
+    def layers(self, window: int) -> LayeredFrame | None:
+        """Return the frame of a window for reading, or None if the window has no rows."""
+        return self._windows.get(window)
 
     def memory_rows(self, window: int) -> int:
         return self._windows[window].memory_rows()
@@ -183,6 +188,15 @@ class AggregateStore(AggregateView):
         for window, part in _by_window(rows):
             self._changing(window).put(part)
 
+    def put_tuples(self, rows: Iterable[Row]) -> None:
+        """Add or replace a few rows without polars queries."""
+        window_at = len(self._aggregator.group)
+        by_window: dict[int, list[Row]] = {}
+        for row in rows:
+            by_window.setdefault(row[window_at], []).append(row)
+        for window, own in by_window.items():
+            self._changing(window).put_tuples(own)
+
     def delete(self, keys: pl.DataFrame) -> None:
         """Remove the rows of some groups and windows. `keys` may have duplicates and further columns."""
         keys = keys.select(self._aggregator.keys).filter(pl.col(WINDOW).is_in(list(self._windows)))
@@ -255,7 +269,7 @@ class AggregateStore(AggregateView):
         self._set_changed(False)
         visible = {window: layers for window, layers in self._windows.items() if window not in self.retired}
         self.view._windows, self.view._sorted = visible, None
-        self.memory_bytes = sum(layers.memory_bytes() for layers in self._windows.values())
+        self.memory_bytes = sum(map(LayeredFrame.memory_bytes, self._windows.values()))
 
     def spill(self) -> None:
         """Move all rows from memory to disk. Do nothing while there are uncommitted changes."""

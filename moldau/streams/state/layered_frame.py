@@ -3,20 +3,30 @@
 A layered frame is like an LSM tree: a small frame of recent changes, older frames that are each several times larger
 than the next, and perhaps rows on disk. An update rewrites the small frame and only looks up keys in the others, so its
 cost barely grows with the number of groups.
+
+A few rows can also be read and written as tuples, without polars queries. They are kept in a dict on top of the recent
+frame, and are merged into it when the dict is full or a frame is needed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import reduce
+from sys import getsizeof
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.columnar.frames import select_columns
+from moldau.streams.state.row_tuples import Key, Row, from_tuples, to_tuples
 from moldau.streams.state.spilled_rows import DELETED, SpilledRows
 
+_TUPLE_ROWS = 512  # the most rows to keep as tuples; each commit that changes their dict copies it
+_TUPLE_BYTES = 200  # the size of a dict entry and its two tuples, without their values
 _MIN_LAYER_ROWS = 4096  # Recent changes become a separate layer once they exceed this many rows.
 _GROWTH_FACTOR = 4  # how many times larger a layer is than the next newer one
 _INDEX_THRESHOLD = 8  # A lookup uses the index if the frame's rows outnumber the wanted keys by this factor.
@@ -34,10 +44,11 @@ Hashes = npt.NDArray[np.uint64]
 class _Layer:
     """An immutable frame of rows, with a hash index that is built on demand."""
 
-    __slots__ = ("_index", "_keys", "rows")
+    __slots__ = ("_index", "_keys", "height", "rows")
 
     def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
         self.rows = rows
+        self.height = rows.height
         self._keys = keys
         self._index: tuple[Hashes, npt.NDArray[Any]] | None = None
 
@@ -48,6 +59,18 @@ class _Layer:
             order = hashes.arg_sort().to_numpy()
             self._index = hashes.to_numpy()[order], order
         return self._index
+
+    def find(self, key: Key, key_hash: int) -> Row | None:
+        """Return the row or the deletion marker with this key, or None."""
+        known, order = self.index()
+        hashes = known.data
+        at = bisect_left(hashes, key_hash)
+        while at < self.height and hashes[at] == key_hash:
+            row = self.rows.row(order.item(at))
+            if row[: len(key)] == key:
+                return row
+            at += 1
+        return None
 
     def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
         """Return the rows with the keys in `by`. `hashes` holds the hashes of those keys, sorted and unique."""
@@ -66,7 +89,7 @@ class _Layer:
 
 
 def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
-    columns = rows[list(keys)]
+    columns = select_columns(rows, keys)
     if any(dtype.is_float() for dtype in columns.dtypes):  # equal numbers must hash equally, including 0.0 and -0.0
         columns = columns.with_columns(pl.col(pl.Float64).add(0.0).fill_nan(0.0))
     return columns.hash_rows()
@@ -78,14 +101,79 @@ class LayeredFrame:
     Any thread may read an instance that is no longer being changed.
     """
 
-    __slots__ = ("_keys", "_memory_bytes", "_older", "_recent", "spilled")
+    __slots__ = ("_base", "_keys", "_memory_bytes", "_merged", "_older", "_tuple_bytes", "_tuples", "spilled")
 
     def __init__(self, empty: pl.DataFrame, keys: Sequence[str], spilled: SpilledRows | None = None) -> None:
         self.spilled = spilled
         self._older: tuple[_Layer, ...] = ()  # the newest last
-        self._recent = empty
         self._keys = keys
-        self._memory_bytes: int | None = None
+        self._base = _Layer(empty, keys)  # the recent changes before those in `_tuples`
+        self._tuples: dict[Key, Row] = {}  # Copies share this dict, so it is replaced and never changed.
+        self._tuple_bytes = 0
+        self._merged: pl.DataFrame | None = empty  # caches `_recent`
+        self._memory_bytes: int | None = None  # caches the size of the frames
+
+    @property
+    def _recent(self) -> pl.DataFrame:
+        """All recent changes as one frame."""
+        if self._merged is None:
+            base = self._base.rows
+            self._merged = _replaced(base, from_tuples(self._tuples.values(), base.schema), self._keys)
+        return self._merged
+
+    @_recent.setter
+    def _recent(self, rows: pl.DataFrame) -> None:
+        self._base = _Layer(rows, self._keys)
+        self._tuples = {}
+        self._tuple_bytes = 0
+        self._merged = rows
+
+    def put_tuples(self, rows: Iterable[Row]) -> None:
+        """Add rows, or replace those with the same keys. The keys must be the leading columns."""
+        tuples = self._tuples = self._tuples.copy()
+        self._merged = None
+        for row in rows:
+            key = row[: len(self._keys)]
+            old = tuples.get(key)
+            self._tuple_bytes += sum(map(getsizeof, row)) + (-sum(map(getsizeof, old)) if old else _TUPLE_BYTES)
+            tuples[key] = row
+        if len(tuples) > _TUPLE_ROWS:
+            self._recent = self._recent.rechunk()
+            self._fold()
+
+    @staticmethod
+    def find_rows(
+        frames: Sequence[LayeredFrame | None], keys: Sequence[Key], schema: Mapping[str, Any]
+    ) -> list[Row | None]:
+        """Look up each key in the frame at the same index, and return its row or None."""
+        rows: list[Row | None] = []
+        colder = []
+        for at, (frame, key) in enumerate(zip(frames, keys, strict=True)):
+            rows.append(None if frame is None else frame._tuples.get(key))
+            if frame is not None and rows[at] is None and (frame._base.height or frame._older or frame.spilled):
+                colder.append((at, frame))
+        if not colder:
+            return rows
+        wanted = from_tuples([keys[at] for at, _ in colder], schema)
+        on_disk = defaultdict(list)
+        for (at, frame), key_hash in zip(colder, _hashes(wanted, wanted.columns).to_list(), strict=True):
+            if (row := frame._find_in_layers(keys[at], key_hash)) is not None:
+                is_deleted = len(row) > len(schema) and row[-1]
+                rows[at] = None if is_deleted else row[: len(schema)]
+            elif frame.spilled is not None:
+                on_disk[frame.spilled].append(at)
+        for spilled, indexes in on_disk.items():
+            if (stored := spilled.get(from_tuples([keys[at] for at in indexes], schema))) is not None:
+                found = {row[: wanted.width]: row for row in to_tuples(stored)}
+                for at in indexes:
+                    rows[at] = found.get(keys[at])
+        return rows
+
+    def _find_in_layers(self, key: Key, key_hash: int) -> Row | None:
+        for layer in (self._base, *reversed(self._older)):
+            if layer.height and (row := layer.find(key, key_hash)) is not None:
+                return row
+        return None
 
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
         """Merge the rows of `by` into the stored rows with the same keys, and return the merged rows.
@@ -203,26 +291,34 @@ class LayeredFrame:
 
     def memory_rows(self) -> int:
         """Return the number of rows in memory. A key that is in several layers counts several times."""
-        return sum(frame.height for frame in self._frames())
+        return len(self._tuples) + sum(layer.height for layer in (self._base, *self._older))
 
     def memory_bytes(self) -> int:
         if self._memory_bytes is None:
-            frames = [frame for frame in self._frames() if frame.height]
-            views = sum(dtype in (pl.String, pl.Binary) for dtype in self._recent.dtypes)
+            frames = [layer.rows for layer in (self._base, *self._older) if layer.height]
+            views = sum(dtype in (pl.String, pl.Binary) for dtype in self._base.rows.dtypes)
             row = _ROW_BYTES + views * _VIEW_BYTES
             sizes = (int(frame.estimated_size()) + row * frame.height + _FRAME_BYTES for frame in frames)
             self._memory_bytes = _COPIES * sum(sizes)
-        return self._memory_bytes
+        # The tuples count twice, because a read may add a frame with the same rows.
+        return self._memory_bytes + (2 * self._tuple_bytes + _COPIES * _FRAME_BYTES if self._tuples else 0)
 
     def prepare_queries(self) -> None:
         for layer in self._older:
-            if layer.rows.height >= _INDEXED_ROWS:
+            if layer.height >= _INDEXED_ROWS:
                 layer.index()
 
     def copy(self, *, spilled: bool = True) -> LayeredFrame:
         """Return an independent copy, optionally without the rows on disk. The immutable frames are shared."""
-        clone = LayeredFrame(self._recent, self._keys, self.spilled if spilled else None)
+        clone = LayeredFrame.__new__(LayeredFrame)
+        clone.spilled = self.spilled if spilled else None
         clone._older = self._older
+        clone._keys = self._keys
+        clone._base = self._base
+        clone._tuples = self._tuples
+        clone._tuple_bytes = self._tuple_bytes
+        clone._merged = self._merged
+        clone._memory_bytes = self._memory_bytes
         return clone
 
 

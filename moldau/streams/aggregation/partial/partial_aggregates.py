@@ -33,12 +33,12 @@ from moldau.streams.aggregation.partial.exact_sums import (
     merge_sums,
     sum_values,
 )
-from moldau.streams.aggregation.partial.window_assignment import assign_panes, window_end
+from moldau.streams.aggregation.partial.window_assignment import assign_panes, window_ends
 from moldau.streams.aggregation.summaries import ResultFailed, Summary, create_summary, result_column, stored_values
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import constant_column, select_columns, take_columns, take_rows
-from moldau.streams.columnar.grouping import Groups, first_rows, groups_of, sorted_by
+from moldau.streams.columnar.frames import constant_column, frame_of, select_columns, take_columns, take_rows
+from moldau.streams.columnar.grouping import Groups, few_groups, first_rows, groups_of, sorted_by
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import ValueSerde
@@ -46,6 +46,7 @@ from moldau.streams.dsl.topology import KEY_FIELD, TOTAL, WINDOW_END, WINDOW_STA
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.engine.stream_time import FUTURE
+from moldau.streams.state.row_tuples import sorted_as_tuples
 from moldau.streams.state.size_limit import SizeLimit
 
 WINDOW = "\0window"
@@ -58,6 +59,9 @@ RECORDS = "\0records"
 PARTITION = "\0partition"
 OFFSET = "\0offset"
 PROVENANCE = (RECORDS, PARTITION, OFFSET)
+# A frame with rows of several table partitions has their numbers in this column. Equal keys of different partitions are
+# different groups.
+OWNER = "\0owner"
 
 RecordPlaces = tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]  # the partition and offset of each input record
 OnFailure = Callable[[Sequence[Any], Exception], None]  # called with the key values of the failed group
@@ -177,13 +181,19 @@ class Aggregator:
         return pl.DataFrame([pl.Series(name, [cell]).cast(dtype) for (name, dtype), cell in columns])
 
     def partial(
-        self, batch: ColumnBatch, *, separate: bool = False, places: RecordPlaces | None = None
+        self,
+        batch: ColumnBatch,
+        *,
+        separate: bool = False,
+        places: RecordPlaces | None = None,
+        owners: Numbers | None = None,
     ) -> PartialAggregates:
         """Aggregate a batch by group and window, and report which records were dropped.
 
         With `separate`, each record gets its own partial aggregate. If a merge fails later, the error can then name the
         record. `places` holds each record's partition and offset, which break ties between equal timestamps. It is
-        ignored if the batch already has partition and offset columns. An integer overflow raises
+        ignored if the batch already has partition and offset columns. With `owners`, which holds each record's table
+        partition, only records of the same partition are combined. An integer overflow raises
         pl.exceptions.InvalidOperationError.
         """
         # Avoid unnecessary polars calls: each takes as long as processing a thousand rows.
@@ -205,24 +215,28 @@ class Aggregator:
                 origins = frame[ORIGIN].to_numpy()
                 late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
                 starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
+            windows = pl.Series(WINDOW, starts)
         else:
-            starts = np.full(frame.height, NO_WINDOW)
-        frame = frame.hstack([pl.Series(WINDOW, starts)])
+            windows = constant_column(WINDOW, NO_WINDOW, pl.Int64, frame.height)
+        frame = frame.hstack([windows])
         by = [*(column.name for column in groups), WINDOW]
-        if separate:
-            frame = frame.hstack([frame[ROW].alias(_SINGLE)])
-            by.append(_SINGLE)
-        has_kernel = self._summaries or self._is_reducible(frame)
-        numbered = groups_of([frame[name] for name in by]) if has_kernel else None
+        apart = [frame[ROW].alias(_SINGLE)] if separate else []
+        if owners is not None:
+            apart.append(pl.Series(OWNER, owners[frame[ORIGIN].to_numpy()].astype(np.int64, copy=False)))
+        frame.hstack(apart, in_place=True)
+        by += [column.name for column in apart]
         if self._summaries:
+            numbered = groups_of([frame[name] for name in by])
             frame = _numbered(frame, by, places, numbered)
+        else:
+            numbered = _groups_without_polars(frame, by) if self._is_reducible(frame) else None
         parts = None if numbered is None else self._partial_by_kernel(frame, by, numbered)
         if parts is None:
             parts = self._partial_by_polars(frame, by, in_order=separate)
         if self._summaries:
             parts = self._summarized(parts, GroupedRows(frame, batch, numbered))
-        if separate:
-            parts = parts.drop(_SINGLE)
+        for column in apart:
+            parts.drop_in_place(column.name)
         parts.columns = [*self.columns, RECORDS, ORIGIN]
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
@@ -245,7 +259,7 @@ class Aggregator:
             return None
         columns += [pl.Series(GROUP, groups.firsts.astype(np.uint32))] if self._summaries else []
         *keys, origins = take_columns([frame[name] for name in (*by, ORIGIN)], groups.firsts)
-        return pl.DataFrame([*keys, *columns, pl.Series(RECORDS, counts.astype(np.uint32)), origins])
+        return frame_of([*keys, *columns, pl.Series(RECORDS, counts.astype(np.uint32)), origins])
 
     def _is_reducible(self, frame: pl.DataFrame) -> bool:
         """Return whether the aggregates are simple enough to try computing them without polars."""
@@ -269,24 +283,24 @@ class Aggregator:
                 columns.append(pl.Series(part.name, values))
         return columns
 
-    def _merged_by_kernel(self, parts: pl.DataFrame) -> pl.DataFrame | None:
+    def _merged_by_kernel(self, parts: pl.DataFrame, keys: Sequence[str]) -> pl.DataFrame | None:
         """Merge partial aggregates on the fast path, without polars. Return None if they need polars."""
         if self._summaries or any(self.schema[part.name] != pl.Int64 for part in self.parts):
             return None
         parts = parts.rechunk()
-        if (groups := groups_of([parts[name] for name in self.keys])) is None:
+        if (groups := _groups_without_polars(parts, keys)) is None:
             return None
         operations = {part.name: part.merge for part in self.parts} | ({RECORDS: "sum"} if OFFSET in parts else {})
         places = [PARTITION, OFFSET] if OFFSET in parts else []
         if len(groups.firsts) == parts.height:
-            return select_columns(parts, [*self.keys, *operations, *places])
-        firsts = take_rows(select_columns(parts, [*self.keys, *places]), groups.firsts)
-        columns = [firsts[name] for name in self.keys]
+            return select_columns(parts, [*keys, *operations, *places])
+        firsts = take_rows(select_columns(parts, [*keys, *places]), groups.firsts)
+        columns = [firsts[name] for name in keys]
         for name, operation in operations.items():
             if (values := groups.reduced(parts[name], operation)) is None:
                 return None
             columns.append(pl.Series(name, values))
-        return pl.DataFrame([*columns, *(firsts[name] for name in places)])
+        return frame_of([*columns, *(firsts[name] for name in places)])
 
     def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
         """Compute each group's state for the `Summary` aggregates, such as sketches, and add it to `parts`."""
@@ -322,22 +336,24 @@ class Aggregator:
 
     def merge(self, frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
         """Merge frames of partial aggregates into one row per group and window."""
-        if len(frames) == 1:
-            return frames[0]
-        parts = pl.concat(frames)
-        if (merged := self._merged_by_kernel(parts)) is not None:
+        return frames[0] if len(frames) == 1 else self.merge_rows(pl.concat(frames))
+
+    def merge_rows(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """Merge the partial aggregates of one frame into one row per group and window."""
+        keys = [*self.keys, *owner_column(parts)]
+        if (merged := self._merged_by_kernel(parts, keys)) is not None:
             return merged
         columns = list(map(merged_column, self.parts))
-        if OFFSET in frames[0].columns:
+        if OFFSET in parts.columns:
             columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
         if inexact := [
             name for name in self._float_sums if parts[name + REMAINDER].count() or not adds_exactly(parts[name])
         ]:
-            merged, groups = _aggregated(parts, self.keys, columns, in_order=False)
+            merged, groups = _aggregated(parts, keys, columns, in_order=False)
             sums = {name: merge_sums(_sums_of(parts, name), groups, merged.height) for name in inexact}
             merged = _with_sums(merged, sums)
         else:
-            merged = parts.group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
+            merged = parts.group_by(keys, maintain_order=self.what.reduces).agg(columns)
         if self.what.reduces:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
         for name, summary in self._summaries.items():
@@ -347,19 +363,21 @@ class Aggregator:
         return merged
 
     def finish(self, parts: pl.DataFrame, failed: OnFailure | None = None) -> pl.DataFrame:
-        """Turn partial aggregates into result rows, sorted by window and group.
+        """Turn partial aggregates into result rows, sorted by partition, window and group.
 
         If a result cannot be computed, call `failed`. Without that callback, raise ResultFailed.
         """
         what = self.what
-        ends: list[pl.Expr] = []
+        owner = owner_column(parts)
+        order = [*owner, WINDOW, *self.group]
+        parts = sorted_by(parts, order) if (ordered := sorted_as_tuples(parts, order)) is None else ordered
+        columns: list[pl.Expr | pl.Series] = [parts[name] for name in (*owner, *self.group)]
         if what.group.window is not None:
-            ends = [
-                pl.col(WINDOW).alias(WINDOW_START),
-                window_end(what.group.fixed_window, pl.col(WINDOW), parts[WINDOW]).alias(WINDOW_END),
-            ]
-        parts = sorted_by(parts, [WINDOW, *self.group])
-        finished = parts.select(*self.group, *ends, *(self._finished(parts, name) for name in what.aggregates))
+            starts = parts[WINDOW]
+            columns += [starts.alias(WINDOW_START), window_ends(what.group.fixed_window, starts).alias(WINDOW_END)]
+        columns += [self._finished(parts, name) for name in what.aggregates]
+        ready = [column for column in columns if isinstance(column, pl.Series)]
+        finished = frame_of(ready) if len(ready) == len(columns) else parts.select(columns)
         for name, summary in self._summaries.items():
             with stored_values(what.name):
                 values = self._summary_results(summary, parts, name, failed)
@@ -386,7 +404,11 @@ class Aggregator:
         """Return the result column of the aggregate `name`. A mean is computed from the exact sum, if that is kept."""
         if (total := f"{name}\0sum") in self._float_sums and parts[total + REMAINDER].count():
             return exact_means(_sums_of(parts, total), parts[f"{name}\0count"]).alias(name)
-        return finished_column(name, self.what.aggregates[name], self.schema.get(name))
+        aggregate, dtype = self.what.aggregates[name], self.schema.get(name)
+        is_plain = dtype is not None and not dtype.is_float() and not dtype.is_nested()
+        if is_plain and (not aggregate.null_if_empty or parts[f"{name}\0count"].to_numpy().all()):
+            return parts[name]
+        return finished_column(name, aggregate, dtype)
 
     def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
         """Apply the user's reduce function to each group's list. `rows` converts a list into the values to reduce."""
@@ -404,6 +426,17 @@ def ignore_failure(_group: Sequence[Any], _error: Exception) -> None:
     It is used when a result is recomputed for a query or a retraction. The same error is already reported when the
     table emits the result.
     """
+
+
+def owner_column(frame: pl.DataFrame) -> list[str]:
+    """Return `[OWNER]` if the frame has that column, and otherwise an empty list."""
+    return [OWNER] if OWNER in frame.columns else []
+
+
+def _groups_without_polars(frame: pl.DataFrame, by: Sequence[str]) -> Groups | None:
+    """Group rows with a dict or a kernel. Return None if neither suits their number and their types."""
+    keys = list(map(frame.get_column, by))
+    return (few_groups(keys) or groups_of(keys)) if frame.height else None
 
 
 def _aggregated(

@@ -26,9 +26,16 @@ class RowExpiry:
         self._oldest_ms = UNKNOWN  # a lower bound for the update times of all rows
         self._next_scan_ms = UNKNOWN
 
+    def is_scan_due(self, now_ms: int) -> bool:
+        return now_ms - self._ttl_ms >= self._oldest_ms and now_ms >= self._next_scan_ms
+
+    def updated(self, now_ms: int) -> None:
+        """Note that rows have got `now_ms` as their update time. The clock may have gone back."""
+        self._oldest_ms = min(self._oldest_ms, now_ms)
+
     def stamped(self, parts: pl.DataFrame, now_ms: int) -> pl.DataFrame:
         """Return the partial aggregates with `now_ms` as their update time."""
-        self._oldest_ms = min(self._oldest_ms, now_ms)
+        self.updated(now_ms)
         return parts.with_columns(pl.lit(now_ms, pl.Int64).alias(UPDATED))
 
     def expired(self, added: pl.DataFrame | None, now_ms: int) -> pl.DataFrame | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import polars as pl
@@ -46,13 +46,17 @@ class TableChangelog:
         self._grouping = aggregator.grouping + (" with early results" if sends_early else "")
         self._has_shape = False
         self._last_checkpoint = b""
+        self._last_status: object = None  # what the last checkpoint depended on, besides the times of the sources
 
     def put(self, rows: pl.DataFrame) -> None:
+        self.put_encoded(list(self._format.closed(rows)), list(self._format.values(rows)))
+
+    def put_encoded(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Write rows to the changelog, preceded by the state schema if that has not been written yet."""
         if not self._has_shape:
             self._write([SHAPE_KEY], [self._aggregator.shape.encode()], None)
             self._has_shape = True
-        self._write(list(self._format.closed(rows)), list(self._format.values(rows)), self._reached)
+        self._write(keys, values, self._reached)
 
     def _reached(self, offset: int) -> None:
         """Note that the changelog record at `offset` has been written."""
@@ -72,8 +76,17 @@ class TableChangelog:
             times.expected, times.shown(), *windows, self._grouping, self._inputs, cursor=closings.cursor
         )
 
-    def save_checkpoint(self, times: SourceTimes, closings: ClosedWindows, *, has_time: bool) -> None:
-        """Write the table's checkpoint to the changelog if it has changed. Write nothing before the first input."""
+    def save_checkpoint(
+        self, times: SourceTimes, closings: ClosedWindows, *, has_time: bool, has_reports: bool
+    ) -> None:
+        """Write the table's checkpoint to the changelog if it has changed. Write nothing before the first input.
+
+        `has_reports` says whether `times` may have changed since the last call.
+        """
+        status = self._has_shape, has_time, closings.final_before, closings.cursor, *closings.expired
+        if status == self._last_status and not has_reports:
+            return
+        self._last_status = status
         checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings))
         if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint

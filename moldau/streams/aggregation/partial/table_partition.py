@@ -5,11 +5,13 @@ TableChangelog   writes and restores the changelog
 TableRows        merges partial aggregates into the rows, and emits results
 RowExpiry        finds expired rows in a table without windows
 TableWindows     closes and deletes windows when `WindowRules` asks for it
+
+Small batches are merged by `CombinedPartitions` for all partitions at once, before each partition commits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import polars as pl
@@ -18,7 +20,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.row_expiry import RowExpiry
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_rows import ResultWriter, TableRows
-from moldau.streams.aggregation.partial.table_windows import TableWindows
+from moldau.streams.aggregation.partial.table_windows import EarlyWriter, TableWindows
 from moldau.streams.aggregation.partial.window_view import window_view
 from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.dsl.topology import needs_old_values, needs_retractions
@@ -30,6 +32,7 @@ from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindows
 from moldau.streams.state.formats.internal_formats import SourceTimes
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 
@@ -41,6 +44,7 @@ class TablePartition:
         plan: TablePlan,
         changelog: ChangelogWriter,
         results: ResultWriter,
+        early: EarlyWriter,
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
         memory: MemoryBudget,
@@ -56,15 +60,19 @@ class TablePartition:
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.
+        self.has_reports = False  # whether `times` has changed since the last commit; the caller sets it
         self._clock = policy.clock
-        self._new: list[pl.DataFrame] = []
+        self._early = early
+        self._has_merged = False  # whether `put_merged` was called since the last commit
+        self._input: tuple[TimeProgress, int] | None = None  # the progress and `least_closing` of the last commit
+        self._output = TimeProgress()
         self._log = TableChangelog(aggregator, changelog, inputs, retracts=retracts)
         self._rows = TableRows(aggregator, self.state, results, policy, self.partition, emits_old_values=old_values)
         self._expiry = None if group.ttl_ms is None else RowExpiry(self.state, group.ttl_ms)
         self._closings = ClosedWindows(group)
+        self.view = window_view(self.state, aggregator, self._closings)  # includes uncommitted changes
         self._windows: TableWindows | None = None
         # These attributes describe the state as of the last commit.
-        self.now_ms = 0
         self.progress = TimeProgress()  # the time progress of the input
         self.queried = window_view(self.state.view, aggregator, self._closings)
         self.queried_before = UNKNOWN  # Queries treat windows that start before this time as closed.
@@ -77,11 +85,6 @@ class TablePartition:
     def has_backlog(self) -> bool:
         """Whether some windows still have to be closed or deleted after the last commit."""
         return self._windows is not None and self._windows.has_backlog
-
-    @property
-    def pending_rows(self) -> int:
-        """The number of partial aggregates that the next commit will merge."""
-        return sum(parts.height for parts in self._new)
 
     @property
     def is_idle(self) -> bool:
@@ -101,7 +104,7 @@ class TablePartition:
             time = self.times.progress().shown if stored.expected else time
             final_before = UNKNOWN if time == UNKNOWN else group.closed_before(time)
         self._closings.restore(final_before, stored.revisable, stored.expired, stored.cursor)
-        self._windows = TableWindows(self._rows, self._log, self._closings, self._clock)
+        self._windows = TableWindows(self._rows, self.view, self._log, self._closings, self._clock, self._early)
         self.state.committed()
         self.committed()
 
@@ -112,39 +115,71 @@ class TablePartition:
         times = msgspec.msgpack.encode(checkpoint)
         return PendingSnapshot(self.offset, self.aggregator.columns_shape, times, *self.state.contents())
 
-    def add(self, parts: pl.DataFrame) -> None:
-        if parts.height:
-            self._new.append(parts)
+    def only_merges(self, pane: int, progress: TimeProgress, now_ms: int) -> bool:
+        """Return whether rows of a pane may be passed to `put_merged`, before a commit with these times."""
+        if self._windows is not None:
+            return self._windows.only_merges(pane, max(progress.closing, self.least_closing))
+        return self._expiry is None or not self._expiry.is_scan_due(now_ms)
 
-    def commit(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Merge the pending partial aggregates, and close the windows that have ended. Return the results' progress."""
-        added = pl.concat(self._new) if self._new else None
-        self.now_ms, self._new = now_ms, []
+    def put_merged(self, rows: Sequence[Row], keys: Sequence[bytes], values: Sequence[bytes], now_ms: int) -> None:
+        """Store rows that the caller has merged, and write their changelog records. The caller emits the results."""
+        self._has_merged = True
+        self.state.put_tuples(rows)
+        self._log.put_encoded(keys, values)
+        if self._windows is not None:
+            self._windows.merged(rows, now_ms)
+        elif self._expiry is not None:
+            self._expiry.updated(now_ms)
+
+    def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None) -> None:
+        """Merge the rows of each window's panes, emit their results, and report the groups that fail."""
+        before = None if old is None else self._rows.combined(old, self.view.combine)
+        self._rows.emit(before, self._rows.combined(changed, self.view.combine), headers)
+
+    def commit(self, added: pl.DataFrame | None, progress: TimeProgress, now_ms: int) -> TimeProgress:
+        """Merge partial aggregates, and close the windows that have ended. Return the results' progress."""
+        has_records = added is not None or self._has_merged
+        if not (has_records or self.has_reports or self._is_due(progress, now_ms)):
+            return self._output
+        self._input = progress, self.least_closing
         if self._windows is None:
             self.progress = progress  # Even without windows, downstream joins need the time progress.
-            self._commit_rows(added)
+            self._commit_rows(added, now_ms)
         else:
-            progress = progress._replace(closing=max(progress.closing, self.least_closing))
-            self.progress = self._windows.rules.input_time(progress, now_ms, has_records=added is not None)
+            if progress.closing < self.least_closing:
+                progress = progress._replace(closing=self.least_closing)
+            self.progress = self._windows.rules.input_time(progress, now_ms, has_records=has_records)
             results = self._windows.commit(added, self.progress, now_ms)
-            progress = results._replace(read_ms=UNKNOWN if self.has_backlog else progress.read_ms)
-        self._log.save_checkpoint(self.times, self._closings, has_time=self.progress.shown != UNKNOWN)
+            progress = TimeProgress(*results[:4], UNKNOWN if self.has_backlog else progress.read_ms)
+        has_time = self.progress.shown != UNKNOWN
+        self._log.save_checkpoint(self.times, self._closings, has_time=has_time, has_reports=self.has_reports)
+        self._has_merged = self.has_reports = False
+        self._output = progress
         return progress
+
+    def _is_due(self, progress: TimeProgress, now_ms: int) -> bool:
+        """Return whether new progress or a timer may give a commit without rows something to do."""
+        if (progress, self.least_closing) != self._input:
+            return True
+        if self._windows is not None:
+            return self._windows.is_due(now_ms)
+        lacks_row = self.owns_total and self.aggregator.what.group.has_initial_row and not self.state.windows()
+        return lacks_row or (self._expiry is not None and self._expiry.is_scan_due(now_ms))
 
     def committed(self) -> None:
         """Let queries see which windows the finished commit has closed."""
         if self._windows is not None:
             self.queried_before = self._windows.rules.closed_before
 
-    def _commit_rows(self, added: pl.DataFrame | None) -> None:
+    def _commit_rows(self, added: pl.DataFrame | None, now_ms: int) -> None:
         """Update a table without windows: delete expired rows, merge `added`, and log and emit the changes."""
         if self._expiry is not None:
-            expired = self._expiry.expired(added, self.now_ms)
+            expired = self._expiry.expired(added, now_ms)
             if expired is not None and expired.height:
                 expired = expired.unique(self.aggregator.keys)
                 self._log.delete(expired)
                 self._rows.delete(expired)
-            added = None if added is None else self._expiry.stamped(added, self.now_ms)
+            added = None if added is None else self._expiry.stamped(added, now_ms)
         if added is None and self.owns_total and self.aggregator.what.group.has_initial_row:
             added = None if self.state.windows() else self.aggregator.empty_total()
         if added is not None:

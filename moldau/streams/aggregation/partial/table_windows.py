@@ -16,11 +16,15 @@ from moldau.streams.aggregation.partial.partial_aggregates import WINDOW
 from moldau.streams.aggregation.partial.result_headers import EARLY
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_rows import TableRows
-from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
-from moldau.streams.aggregation.partial.window_view import window_view
+from moldau.streams.aggregation.partial.window_assignment import clock_pane, pane_start, pane_windows
+from moldau.streams.aggregation.partial.window_view import WindowView
 from moldau.streams.aggregation.window_rules import ClosedRows, WindowRules
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, TimeProgress
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
+from moldau.streams.state.row_tuples import Key, Row
+
+# Takes the keys of changed rows and the starts of the open windows, and emits their early results in this commit.
+EarlyWriter = Callable[[Sequence[Key], Sequence[int]], None]
 
 _PIECE_ROWS = 1 << 17
 # A window with at most this many rows is closed in one step if it is in memory. That avoids sorting its groups.
@@ -30,7 +34,15 @@ _WHOLE_ROWS = 1 << 17
 class TableWindows:
     """The `WindowStore` of a table of partial aggregates. `rows.store` and `closings` must be restored first."""
 
-    def __init__(self, rows: TableRows, log: TableChangelog, closings: ClosedWindows, clock: EngineClock) -> None:
+    def __init__(
+        self,
+        rows: TableRows,
+        view: WindowView,
+        log: TableChangelog,
+        closings: ClosedWindows,
+        clock: EngineClock,
+        early: EarlyWriter,
+    ) -> None:
         """Set up the closing and expiry of windows for a table of partial aggregates."""
         self._group = rows.aggregator.what.group
         self._rows = rows
@@ -38,8 +50,10 @@ class TableWindows:
         self._log = log
         self._closings = closings
         self._budget = clock.budget
-        self._view = window_view(rows.store, rows.aggregator, closings)
-        self._changed = ChangedGroups(rows.aggregator.keys)
+        self._view = view
+        self._early = early
+        self._committed_ms = 0
+        self._changed = ChangedGroups(rows.aggregator.keys, rows.aggregator.schema)
         self._unlogged: set[int] = set()  # new panes that are not in the changelog yet
         self._closing: Iterator[tuple[pl.DataFrame, bytes]] | None = None  # the remaining pages of a closing window
         self._deleting: Iterator[pl.DataFrame] | None = None  # the remaining pages of the pane being deleted
@@ -47,13 +61,41 @@ class TableWindows:
         self.has_backlog = False
         self.retire(UNKNOWN, FUTURE)
 
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether a commit may have work even without new rows or progress."""
+        group, revisable = self._group, self._closings.revisable
+        if self.has_backlog or group.fixed_window.by_clock:
+            return True
+        if group.early_ms and now_ms // group.early_ms != self._committed_ms // group.early_ms:
+            return True
+        return bool(revisable) and now_ms - next(iter(revisable.values())).closed_ms > group.revise_ms
+
+    def only_merges(self, pane: int, closing: int) -> bool:
+        """Return whether all windows of a pane are open, in a commit that advances the time to `closing`.
+
+        A new pane must also stay open. Otherwise `commit` handles it, because it may never have to be logged.
+        """
+        closings, first = self._closings, pane_start(self._group.fixed_window, pane)
+        if closings.cursor is not None or first < closings.final_before:
+            return False
+        if first <= max(closings.revisable, default=UNKNOWN) or (closings.expired and first < closings.expired[-1][1]):
+            return False
+        return pane in self._store or closing == UNKNOWN or first >= self._group.closed_before(closing)
+
+    def merged(self, rows: Sequence[Row], now_ms: int) -> None:
+        """Note rows that were stored and logged before `commit`."""
+        window, pane_at = self._group.fixed_window, len(self._group.kinds)
+        self.rules.admit(min(pane_start(window, pane) for pane in {row[pane_at] for row in rows}), now_ms)
+        if self._group.early_ms:
+            self._changed.add_tuples(rows)
+
     def commit(self, parts: pl.DataFrame | None, progress: TimeProgress, now_ms: int) -> TimeProgress:
         """Merge partial aggregates and close the due windows. Return the time progress of the results."""
         self.has_backlog = False
+        self._committed_ms = now_ms
         if parts is not None and self._group.fixed_window.by_clock:
-            now = np.asarray([progress.shown])
-            (pane,), _ = assign_panes(self._group.fixed_window, 0, now, now)
-            parts = parts.with_columns(pl.lit(int(pane), pl.Int64).alias(WINDOW))
+            pane = clock_pane(self._group.fixed_window, progress.shown)
+            parts = parts.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW))
         changed = None if parts is None else self._add(self._admitted(parts, now_ms))
         progress = self.rules.advance(progress, now_ms)
         if changed is not None:
@@ -157,6 +199,9 @@ class TableWindows:
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
         """Emit early results of the given open windows, for the changed groups or for every group."""
+        if not every_group and (keys := self._changed.take_tuples()):
+            self._early(keys, starts)
+            return
         changed = self._changed.take()
         if changed is None or every_group:
             for rows in self._view.rows(starts):

@@ -38,6 +38,12 @@ def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Tim
     return starts, _ends(window, starts) + grace_ms > now
 
 
+def clock_pane(window: FixedWindow, now_ms: int) -> int:
+    """Return the pane of the records that arrive at `now_ms`, for windows that follow the wall clock."""
+    now = np.asarray([now_ms])
+    return int(assign_panes(window, 0, now, now)[0][0])
+
+
 def late_records(window: Window | None, delay_ms: int, times: Timestamps, now: Timestamps) -> Mask:
     """Return a mask of the late records.
 
@@ -62,11 +68,9 @@ def has_partly_late(window: Hopping, grace_ms: int, times: Timestamps, now: Time
     return bool((is_open & (panes != assign_panes(window, grace_ms, times, times)[0])).any())
 
 
-def window_end(window: FixedWindow, start: pl.Expr, starts: pl.Series) -> pl.Expr:
-    """Return an expression for the end of the window that begins at `start`. `starts` holds all possible starts."""
-    if not isinstance(window, Calendar) or starts.is_empty():
-        return start + window.size_ms
-    return start.replace_strict({time: window.end(time) for time in starts.unique()}, return_dtype=pl.Int64)
+def window_ends(window: FixedWindow, starts: pl.Series) -> pl.Series:
+    """Return the ends of the windows that begin at `starts`."""
+    return pl.Series(_ends(window, starts.to_numpy()))
 
 
 def _ends(window: FixedWindow, starts: Timestamps) -> Timestamps:

@@ -10,7 +10,7 @@ which `combine` merges. That is a separate step because it may run a user's func
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import reduce
 from typing import Any
 
@@ -94,6 +94,10 @@ class WindowView:
     def panes(self, start: int) -> list[int]:
         return [start]
 
+    def panes_of(self, starts: Collection[int]) -> Collection[int]:
+        """Return the ids of the panes that may belong to any of these windows."""
+        return starts
+
     def pages(self, start: int, after: bytes = b"") -> Iterator[tuple[pl.DataFrame, bytes]]:
         """Yield the rows of a window in pages, each with the key of its last group.
 
@@ -147,6 +151,11 @@ class HoppingView(WindowView):
             pane
             for _, _, pane in sorted(zip(*(array[is_wanted].tolist() for array in (last, first, panes)), strict=True))
         ]
+
+    def panes_of(self, starts: Collection[int]) -> Collection[int]:
+        """Return the ids of the stored panes that may belong to any of these windows, in the order of `panes`."""
+        overlap = self._window.overlap
+        return sorted(self._reaching(min(starts), max(starts) + 1).tolist(), key=lambda pane: (pane // overlap, -pane))
 
     def window(self, start: int) -> pl.DataFrame:
         return self.combine(self._as(start, [self._store.window(pane) for pane in self.panes(start)]))

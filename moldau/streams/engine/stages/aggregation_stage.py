@@ -8,16 +8,18 @@ from functools import partial
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.partial.combined_partitions import CombinedPartitions
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.columnar.batch import HEADERS, KEY
+from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.owners import Owners, owner_at, split_rows
+from moldau.streams.engine.owners import Owners, concat_owned, owner_at, split_rows
 from moldau.streams.engine.stages.stage import Logs, Stage
 from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
 from moldau.streams.engine.step_runner import result_batch
@@ -53,6 +55,10 @@ class AggregationStage:
         self._total_partition = total_partition
         self._memory = memory
         self._now_ms = 0
+        self._has_windows = plan.what.group.window is not None
+        self._new: list[tuple[pl.DataFrame, Owners]] = []
+        self._backlogged: set[int] = set()
+        self._combined = CombinedPartitions(plan, self.aggregator, self.partitions, self._emit, flow.policy)
 
     @property
     def needs_every_commit(self) -> bool:
@@ -61,18 +67,18 @@ class AggregationStage:
     @property
     def pending_rows(self) -> int:
         """The number of partial aggregates that the next commit will merge."""
-        return sum(table.pending_rows for table in self.partitions.values())
+        return sum(parts.height for parts, _ in self._new)
 
     def backlogged(self) -> set[int]:
         """Return the partitions that still have windows to close or delete, here or in a table after this one."""
-        own = {partition for partition, table in self.partitions.items() if table.has_backlog}
-        return own.union(*(table.backlogged() for table in self.flow.tables))
+        return self._backlogged.union(*(table.backlogged() for table in self.flow.tables))
 
     def restore(self, partition: int, time: int, logs: Logs) -> TablePartition:
         """Open a partition. `time` is the source's stream time, or UNKNOWN if the input is repartitioned."""
         results = partial(self._emit, partition)
+        early = partial(self._combined.defer_early, partition)
         table = TablePartition(
-            self.plan, self._changelog(partition), results, self.flow.policy, self._inputs, self._memory
+            self.plan, self._changelog(partition), results, early, self.flow.policy, self._inputs, self._memory
         )
         table.owns_total = partition == self._total_partition
         self.partitions[partition] = table
@@ -80,28 +86,47 @@ class AggregationStage:
         return table
 
     def close(self, partition: int) -> None:
+        self._new = [(rows, owner) for new in self._new for owner, rows in split_rows(*new) if owner != partition]
+        self._backlogged.discard(partition)
         if table := self.partitions.pop(partition, None):
             table.state.close()
 
     def add(self, parts: pl.DataFrame, owners: Owners) -> None:
         """Take partial aggregates for the next commit."""
-        for partition, rows in split_rows(parts, owners):
-            self.partitions[partition].add(rows)
+        if parts.height:
+            self._new.append((parts, owners))
 
     def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:
         """Merge the pending partial aggregates, close the windows that have ended, and pass the progress on."""
         self._now_ms = now_ms
-        results = {partition: self.partitions[partition].commit(time, now_ms) for partition, time in progress.items()}
+        tables, added = self.partitions, self._merge_together(progress, now_ms)
+        results = {at: tables[at].commit(added.pop(at, None), time, now_ms) for at, time in progress.items()}
+        assert not added
+        if self._has_windows:
+            self._combined.emit_early()
+            self._backlogged = {partition for partition in progress if tables[partition].has_backlog}
         self.flow.commit(results, now_ms)
 
+    def _merge_together(self, progress: Mapping[int, TimeProgress], now_ms: int) -> dict[int, pl.DataFrame]:
+        """Merge the pending partial aggregates in one run if they are few. Return the unmerged ones by partition."""
+        is_small = self._combined.takes(self.pending_rows, len(self.partitions))
+        new, self._new = self._new, []
+        if new and is_small:
+            return dict(self._combined.merge(*concat_owned(new), progress, now_ms))
+        pieces: dict[int, list[pl.DataFrame]] = {}
+        for parts, owners in new:
+            for partition, rows in split_rows(parts, owners):
+                pieces.setdefault(partition, []).append(rows)
+        return {partition: pl.concat(frames) for partition, frames in pieces.items()}
+
     def committed(self) -> None:
-        for table in self.partitions.values():
+        for table in self.partitions.values() if self._has_windows else ():
             table.committed()
 
     def _emit(self, owners: Owners, frame: pl.DataFrame, headers: bytes | None) -> None:
         """Run the steps after the aggregation on a frame of its results."""
         if headers is not None:
-            frame = frame.with_columns(pl.lit(headers).alias(HEADERS))
+            frame = frame.hstack([constant_column(HEADERS, headers, pl.Binary, frame.height)])
         batch = result_batch(frame, self.plan.step, self._now_ms)
 
         def original(at: int) -> OriginalRecord:
@@ -121,12 +146,15 @@ class MergeStage(Stage):
         self._handover = handover
         self._format = RepartitionFormat(table.aggregator)
         self._times: dict[int, SourceTimes] = {}  # has an entry for each open partition
+        self._progress: dict[int, TimeProgress] | None = None  # caches the combined progress of `_times`
 
     def open(self, partition: int, times: str, logs: Logs) -> None:  # noqa: ARG002
         self._times[partition] = self._table.restore(partition, UNKNOWN, logs).times
+        self._progress = None
 
     def close(self, partition: int) -> None:
         self._times.pop(partition, None)
+        self._progress = None
 
     def available(self) -> Iterable[int]:
         return self._times.keys() - self.backlogged()
@@ -140,6 +168,7 @@ class MergeStage(Stage):
 
     def feed(self, owners: Owners, records: RecordColumns) -> None:
         assert isinstance(owners, int)
+        self._reported(owners)
         try:
             parts = self._format.decode(without_time_records(records, self._times[owners]).values)  # type: ignore[arg-type]
             self._table.aggregator.check(parts)
@@ -159,6 +188,14 @@ class MergeStage(Stage):
         self.is_due = True
         for partition in partitions:
             self._times[partition].update(senders, sender_count)
+            self._reported(partition)
+
+    def _reported(self, partition: int) -> None:
+        """Note that the times of a partition's senders may have changed."""
+        self._table.partitions[partition].has_reports = True
+        self._progress = None
 
     def commit(self, now_ms: int) -> None:
-        self._table.commit(progress_by_partition(self._times), now_ms)
+        if self._progress is None:
+            self._progress = progress_by_partition(self._times)
+        self._table.commit(self._progress, now_ms)
