@@ -161,7 +161,9 @@ def _table_masks(
     if program.has_hidden_topics and options.masking.touches(()):
         return None
     topics = (*program.source_topics, *program.joined_topics, *program.outputs)
-    return [options.masking.of(table.changelog), *map(mask_of, topics)]
+    # A view may share its aggregation's changelog. A rule for the changelog of its own name still applies.
+    changelogs = dict.fromkeys([table.changelog, f"{program.name}-{table.name}-changelog"])
+    return [*map(options.masking.of, changelogs), *map(mask_of, topics)]
 
 
 def _topic_mask(context: PageContext, topic: str) -> TopicMask:

@@ -449,6 +449,8 @@ class App:
         """
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
+        if self._sql is not None:
+            self._sql.view_forms.link()
         plan = ExecutionPlan(self.name, self._roots)
         plan.faust_changelogs = self._faust_changelogs
         plan.sql_stages = self._sql_stages

@@ -13,6 +13,7 @@ from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.direct_views import DirectView, ViewForms
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
 from moldau.streams.dsl.row_versions import GroupVersionsNode
 from moldau.streams.dsl.sent_results import SentPlan, sent_plans
@@ -141,6 +142,8 @@ class ExecutionPlan:
         self.written_order: Sequence[str] = ()  # the SQL queries that are told to join in the order of FROM
         self.query_keys: Mapping[str, object] = {}  # by SQL query: a value that changes if its record keys do
         self.rounding = DecimalRounding()
+        self.view_forms = ViewForms()
+        self.direct_views: Mapping[str, DirectView] = {}  # the views that have no stored rows of their own, by name
         self._omitted_sent: set[str] = set()
         # A function that returns a new plan, in which the named SQL queries join their tables in the order of FROM.
         # Calling it invalidates the current plan.
@@ -170,6 +173,16 @@ class ExecutionPlan:
         """Make renamed steps keep their internal topics. `names` maps current names to stored names."""
         if names != self.stored_names:
             self.stored_names, self.tables, self.joins, self.operators = names, {}, {}, {}
+            self._add_stages()
+
+    def use_view_form(self, *, is_direct: bool) -> None:
+        """Choose the form of the views that have two; see `direct_views`. Call this before creating an engine."""
+        forms = self.view_forms
+        forms.are_direct = is_direct
+        forms.link()
+        self.direct_views = dict(forms.views) if is_direct else {}
+        if any((name in self.operators) == is_direct for name in forms.views):
+            self.tables, self.joins, self.operators = {}, {}, {}
             self._add_stages()
 
     def stored_name(self, name: str) -> str:

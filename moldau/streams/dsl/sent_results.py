@@ -47,7 +47,7 @@ def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -
     for step in path[-1].next if root.is_updating else ():
         needs_only_keys = isinstance(step.what, MapNode) and ignores_old_values(step)
         is_free = needs_only_keys or (only_updates and not needs_old_values(step))
-        calling = first or (step if not is_free and _calls_function(step) else None)
+        calling = first or (step if not is_free and calls_function(step) else None)
         if not isinstance(step.what, _RECEIVERS):
             yield from sent_plans((*path, step), source, calling)
         elif calling is not None:
@@ -62,7 +62,7 @@ def ignores_old_values(step: Step) -> bool:
     )
 
 
-def _calls_function(step: Step) -> bool:
+def calls_function(step: Step) -> bool:
     """Return whether the step's results depend on a user's function."""
     if isinstance(step.what, MapNode):
         return not step.what.is_builtin and _is_user_code(step.what.function)

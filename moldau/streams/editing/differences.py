@@ -97,6 +97,7 @@ class Comparison:
         # manifest before it commits offsets. In this order, we never see its offsets without its manifest.
         self.progress = storage.progress()
         self.saved = storage.manifest()
+        self._choose_view_form(prints)
         prints.graph.plan.use_stored_names(stored_names(prints, self.saved or Manifest(), storage))
         graph = self.graph = ProgramGraph(prints.graph.plan)
         current = self.current = program_manifest(graph, prints)
@@ -147,6 +148,18 @@ class Comparison:
         if self.is_torn:
             self.stages = {step: _TORN.including(self.stages.get(step)) for step in graph.stages}
             self.outputs = {topic: _TORN.including(self.outputs.get(topic)) for topic in graph.sinks}
+
+    def _choose_view_form(self, prints: ProgramFingerprints) -> None:
+        """Give the SQL views the form with which the program has first stored state."""
+        plan = prints.graph.plan
+        if self.saved is not None:
+            is_direct = self.saved.direct_views
+        else:
+            changelogs = [f"{plan.app}-{name}-changelog" for name in plan.view_forms.views]
+            is_direct = plan.view_forms.starts_direct and not (changelogs and self._storage.existing(changelogs))
+        plan.use_view_form(is_direct=is_direct)
+        if prints.graph.inputs.keys() != set(plan.steps):
+            prints.use_graph(ProgramGraph(plan))
 
     def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
         """Return the stages (steps with internal topics) and outputs whose differences have at least this severity."""
@@ -208,6 +221,7 @@ class Comparison:
             forced_epoch=self.forced_epoch,
             rejects_rounding=self.stored.rejects_rounding,
             written_order=sorted(self.graph.plan.written_order),
+            direct_views=self.current.direct_views,
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:

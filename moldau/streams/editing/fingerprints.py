@@ -69,10 +69,14 @@ class ProgramFingerprints:
     """Computes a program's fingerprints. Its functions and types are analyzed only once."""
 
     def __init__(self, graph: ProgramGraph) -> None:
-        self.graph = graph
-        self.fields = FieldUse(graph)
         self.template = cache(self._template)
         self.copy_text = cache(_copy_text)
+        self.use_graph(graph)
+
+    def use_graph(self, graph: ProgramGraph) -> None:
+        """Switch to another form of the same program. The steps that were already analyzed keep their fingerprints."""
+        self.graph = graph
+        self.fields = FieldUse(graph)
         classes = filter(has_independent_fields, self.fields.declared)
         self.classes = {type_fingerprint(cls): cls for cls in classes}
 
@@ -125,6 +129,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
     prints = _Fingerprints(program, names)
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()}, names=names)
     manifest.sent = sorted(graph.plan.sent)
+    manifest.direct_views = graph.plan.view_forms.are_direct
     for step, stage in graph.stages.items():
         stored, used = manifest.stages[step.label], program.used_by([step], names)
         stored.used = used.stage(stage).meaning, used.logic(step)

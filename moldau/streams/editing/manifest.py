@@ -127,6 +127,7 @@ class Manifest(msgspec.Struct):
     version: int = FINGERPRINT_VERSION
     rejects_rounding: bool = False  # whether `moldau.rounding=auto` rejects numbers, as version 0.4 did
     written_order: list[str] = []  # the SQL queries whose record keys come from joins in the order of FROM
+    direct_views: bool = False  # whether views may use the rows of their aggregations; see `dsl/direct_views.py`
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""

@@ -59,7 +59,7 @@ class Switch:
 
     def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
         """Mark these steps as being rebuilt. The stored mark keeps the program from starting until the rebuild ends."""
-        stored = self._comparison.stored
+        stored = replace(self._comparison.stored, direct_views=self._comparison.current.direct_views)
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
         unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})

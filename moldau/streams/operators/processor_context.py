@@ -150,7 +150,8 @@ def key_decoder(kinds: Sequence[FieldType]) -> Callable[[bytes], Any]:
         return bytes.decode
     types = [kind.stored for kind in kinds]
     if len(kinds) > 1:
-        cells = msgspec.json.Decoder(tuple[*types], strict=False).decode  # type: ignore[valid-type]
+        optional = [stored | None for stored in types]
+        cells = msgspec.json.Decoder(tuple[*optional], strict=False).decode  # type: ignore[valid-type]
         return lambda key: tuple(kind.from_cells([cell])[0] for kind, cell in zip(kinds, cells(key), strict=True))
     plain: dict[Any, Callable[[bytes], Any]] = {str: bytes.decode, bytes: bytes}
     plain |= dict.fromkeys((datetime, date, Decimal), lambda key: msgspec.convert(key.decode(), types[0]))

@@ -125,6 +125,12 @@ class StreamsConfig:
         doc="The order of SQL joins, which decides their record keys. `written` is the order of FROM, and `linked` "
         "avoids cross products. `auto` is `linked`, except for a query whose stored state or key needs `written`.",
     )
+    direct_views: bool = option(
+        "moldau.sql.views.direct",
+        True,
+        doc="Whether a view with GROUP BY may use its aggregation's state, instead of storing its rows again in "
+        "`APP-VIEW-changelog` as version 0.5 does. The value at a program's first start applies until it is reset.",
+    )
 
     @property
     def security(self) -> ListenerSecurity:

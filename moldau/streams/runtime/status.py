@@ -110,8 +110,9 @@ class ProgramStatus:
         """Return the status of this process alone."""
         worker, session = self._worker, self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
-            # Describe the plan again, because its internal topics get other names once a step is recognized as renamed.
+            # Describe the plan again, because the stored state decides the names of topics and the form of views.
             self._described = described(worker.plan)
+            self._numbers = [step.number for step in worker.plan.steps]
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:
@@ -221,10 +222,13 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
 
 
 def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
-    """Describe the table of an operator for the status report."""
-    what = plan.operators[table.name].what
+    """Describe the table of an operator or a direct view for the status report."""
+    what = _step_of(plan, table).what
     columns = {name: kind.value for name, kind in table.columns.items() if name != REDUCED}
     report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
+    if view := plan.direct_views.get(table.name):
+        groups = plan.tables.get(view.table.label) or plan.operators[view.table.label]
+        return structs.replace(report, changelog=groups.changelog)
     if isinstance(what, ProcessNode):
         return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
     if isinstance(what, RecentResultsNode):
@@ -242,9 +246,12 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
 def _table_report(program: ProgramGraph, table: QueriedTable) -> TableReport:
     """Describe a table of any kind, with the origins of its columns."""
     plan = program.plan
-    stage = plan.tables.get(table.name) or plan.operators[table.name]
-    report = _table(plan, stage) if isinstance(stage, TablePlan) else _operator_table(plan, table)
-    return structs.replace(report, origins=table_origins(program, stage.step))
+    report = _table(plan, plan.tables[table.name]) if table.name in plan.tables else _operator_table(plan, table)
+    return structs.replace(report, origins=table_origins(program, _step_of(plan, table)))
+
+
+def _step_of(plan: ExecutionPlan, table: QueriedTable) -> Step:
+    return (plan.tables.get(table.name) or plan.operators.get(table.name) or plan.direct_views[table.name]).step
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:

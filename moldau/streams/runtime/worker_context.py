@@ -31,6 +31,7 @@ class ProgramContext:
         self.options, self.connection = split_settings(connection)
         self.plan = plan
         plan.rounding.setting = self.options.rounding
+        plan.view_forms.starts_direct = self.options.direct_views
         self.stopping = stopping
         self.once = once
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
@@ -50,4 +51,4 @@ class WorkerContext(ProgramContext):
         )
         self.tracer = tracer_from_environment(plan.app)
         self.refusals = RejectedRecords()
-        self.timeout = TransactionTimeout(self.connection.settings, stages=len(plan.stages))
+        self.timeout = TransactionTimeout(self.connection.settings, stages=len(plan.stages) + len(plan.direct_views))

@@ -12,6 +12,7 @@ from typing import Any
 from sqlglot import exp
 
 from moldau.client.views.declaration import ViewDeclaration
+from moldau.streams.dsl.direct_views import ViewForms
 from moldau.streams.dsl.plan import REORDER_ADVICE, ExecutionPlan
 from moldau.streams.dsl.replacing import move_step, remove_dead_ends
 from moldau.streams.dsl.stream import Stream
@@ -47,6 +48,7 @@ class SqlProgram:
 
     def __init__(self, app: TopicReader) -> None:
         self._texts: dict[str, list[str]] = {}  # maps each step's name to the SQL texts of its query
+        self.view_forms = ViewForms()
         self._app = app
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}
@@ -113,6 +115,7 @@ class SqlProgram:
         """
         self._in_written_order = in_written_order
         self._reordered, self._views, self._topics = {}, [], WrittenTopics()
+        self.view_forms.views = {}
         outdated = {step for _, step in steps(roots) if step.number in self._step_numbers}
         queries, self._queries = self._queries, []
         for query in queries:
@@ -142,6 +145,8 @@ class SqlProgram:
         plan.written_order = self._in_written_order
         plan.query_keys = dict(self._keys)
         plan.rounding = self._rounding
+        plan.view_forms = self.view_forms
+        plan.use_view_form(is_direct=self.view_forms.are_direct)
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
         """Add one statement to the program. Return its stream if it is a query, and otherwise None."""
@@ -189,7 +194,7 @@ class SqlProgram:
         checked_name(statement.name, "a view")
         node, relation, columns = self._translated(query, statement.columns, translation)
         self._topics.add_view(statement, relation)
-        self._views.append(write_view(statement, node, relation, columns, translation))
+        self._views.append(write_view(statement, node, relation, columns, translation, self.view_forms))
         self._finish(translation)
         source = ViewSource(relation, columns, translation.types)
         binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)

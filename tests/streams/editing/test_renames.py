@@ -18,6 +18,7 @@ from tests.streams.editing.test_edits import START, Account, started, totals, wr
 def as_released(manifest: Manifest) -> Manifest:
     """Return a manifest without what earlier releases did not store."""
     content = msgspec.to_builtins(manifest)
+    del content["direct_views"]
     for entry in (*content["stages"].values(), *content["outputs"].values()):
         for added in ("used", "rows", "layout", "direct"):
             entry.pop(added, None)

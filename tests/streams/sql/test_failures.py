@@ -14,6 +14,7 @@ def run(query):
         CREATE TABLE items (id TEXT PRIMARY KEY, stock INT);
         CREATE MATERIALIZED VIEW v AS {query}""")
     driver = TestDriver(app)
+    driver.run()
     driver.send("items", {"stock": 0}, key="lamp")
     driver.send("notes", {"note": "x"}, key="lamp")
 

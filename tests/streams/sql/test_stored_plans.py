@@ -36,6 +36,7 @@ SELECT seller, price FROM bids ASOF JOIN items ON item = id AND placed >= items.
 def manifest():
     app = App("shop")
     app.sql(SCRIPT)
+    app.plan().use_view_form(is_direct=False)
     return as_released(ProgramEditor(app.plan()).manifest)
 
 

@@ -28,6 +28,7 @@ def test_views_resume_from_the_stored_sample_of_their_state():
     """The sample has the seller ann for the lamp, bids of 1 and 3 for the lamp, and a bid of 2 without an item."""
     app = App("shop")
     app.sql(SCRIPT)
+    app.plan().use_view_form(is_direct=False)
     driver = TestDriver(app)
     for topic, records in json.loads(SAMPLE.read_text()).items():
         for key, value in records:

@@ -16,15 +16,16 @@ from moldau.streams.columnar.binary import last_indexes
 from moldau.streams.columnar.frames import cells, take_rows
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.direct_views import DirectViewNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, calls_functions
+from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, calls_functions, steps
 from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords, ErrorPolicy, Headers, OriginalRecord
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.outputs.held_rows import HeldRecord, HeldRow, HeldRows
-from moldau.streams.engine.owners import Owners, split_batch
+from moldau.streams.engine.owners import Owners, owners_of, split_batch
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.errors import Unwritable
@@ -56,17 +57,21 @@ class TableOutput:
         self._writes: list[_Write] = []
         group = grouping_of(table)
         self._may_repeat = isinstance(table.what, CapturedRowsNode | OverNode) or bool(group and group.ttl_ms)
-        self._has_old_rows = not isinstance(table.what, AggregationNode | OutputKeysNode)
+        # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
+        views = (step for _, step in steps([table]) if isinstance(step.what, DirectViewNode))
+        self._compared = next((view for view in views if view.label == table.label), table)
+        self._has_old_rows = not isinstance(self._compared.what, AggregationNode | OutputKeysNode)
         # Equal rows give equal records, unless a function or a row's metadata has a part in them.
-        self._compares_values = not calls_functions(table) and not stored_metadata(table)
+        self._compares_values = not calls_functions(self._compared) and not stored_metadata(table)
 
     @property
     def has_work(self) -> bool:
         return bool(self._changes or self.held)
 
-    def changed(self, batch: ColumnBatch, owners: Owners) -> None:
-        """Note changes of the table's rows, before the stateless steps run on them."""
-        self._changes.append((batch, owners))
+    def changed(self, step: Step, batch: ColumnBatch, owners: Owners) -> None:
+        """Note changes that the table or its direct view has emitted, before later steps run on them."""
+        if step is self._compared:
+            self._changes.append((batch, owners))
 
     def add(self, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
         self._writes.append(_Write(sink, batch, rejections, owners))
@@ -127,7 +132,7 @@ class TableOutput:
         """Yield the id, the `ChangeKind` and the digest of each row that the table has emitted in this commit."""
         changes, self._changes = self._changes, []
         for batch, owners in changes:
-            partitions = np.broadcast_to(owners, len(batch)).tolist()
+            partitions = np.broadcast_to(owners_of(batch.frame, owners), len(batch)).tolist()
             rows = zip(partitions, batch.keys(), cells(batch.frame, CHANGE, 1), self._digests(batch), strict=False)
             yield from (((partition, key), kind, value) for partition, key, kind, value in rows if key is not None)
 

@@ -14,6 +14,7 @@ from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.direct_views import DirectViewNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.processors import ProcessNode
@@ -138,6 +139,8 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
         return [_ANYTHING]
     if name.startswith(RECORD_MARK):
         return _key_fields(step) if name == RECORD_KEY else [name]
+    if isinstance(what, DirectViewNode):
+        return [what.passed.get(name, _ANYTHING)]
     if isinstance(what, SelectNode):
         return _read_by(what.computed[name]) if name in what.computed else _with_parents(what.passed.get(name, name))
     if isinstance(what, OverNode) and name in what.functions:
@@ -164,6 +167,8 @@ def _key_fields(step: Step) -> Iterable[str]:
     what = step.what
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
         return _read_by(what.key)
+    if isinstance(what, DirectViewNode):
+        return [what.passed[field] for field in what.key_fields]
     if isinstance(what, FieldsKeyNode):
         return [name for field in what.fields for name in _with_parents(field)]
     if isinstance(what, MaterializedNode | RecentResultsNode):

@@ -33,6 +33,7 @@ from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.direct_views import DirectView, DirectViewNode
 from moldau.streams.dsl.key_types import has_number_keys
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
@@ -50,6 +51,7 @@ from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.processor_context import key_decoder
 from moldau.streams.operators.table_queries import QueryableOperator
+from moldau.streams.runtime.queries.direct_rows import DirectRows
 from moldau.streams.state.keyed_store import KeyedStore
 
 Row = dict[str, Any]
@@ -193,7 +195,26 @@ def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
         for table in plan.tables.values()
     ]
     tables += filter(None, map(_operator_table, plan.operators.values()))
-    return {table.name: table for table in tables}
+    by_name = {table.name: table for table in tables}
+    views = plan.direct_views.items()
+    return by_name | {name: _direct_table(plan.app, name, view, by_name[view.table.label]) for name, view in views}
+
+
+def _direct_table(app: str, name: str, view: DirectView, groups: QueriedTable) -> QueriedTable:
+    """Describe a direct view. It has the partitions of its aggregation, `groups`."""
+    assert isinstance(view.step.what, DirectViewNode)
+    names = column_names(view.step.value)
+    columns = {names[field]: kind for field, kind in view.step.value.schema.items()}
+    key = [names[field] for field in view.step.what.key_fields]
+    return groups._replace(
+        name=name,
+        changelog=f"{app}-{name}-changelog",  # There is no such topic, but both forms of a view need the same ACL.
+        keys=[columns[column] for column in key] or [FieldType.STR],
+        key_columns=key,
+        columns=columns,
+        has_nulls=bool(key),
+        hides_key=not key and KEY_COLUMN not in columns,
+    )
 
 
 def _grouped_table(
@@ -279,6 +300,9 @@ def queried_partitions(engine: StreamEngine, table: QueriedTable) -> list[Querie
         elif name == table.name:
             kind = _ProcessorPartition if isinstance(task.operator, ProcessOperator) else _OperatorPartition
             readers.append(kind(task, table))
+    if view := engine.plan.direct_views.get(table.name):
+        states = (engine.tables | engine.operators).items()
+        readers += [_DirectPartition(view, state, table) for (name, _), state in states if name == view.table.label]
     return [reader for reader in readers if engine.is_open(table.topic, reader.partition)]
 
 
@@ -374,11 +398,7 @@ class _OperatorPartition:
             rows = self._between(start or b"", stop, query, window)
             rows = rows if query.by else islice(rows, query.first)
         else:
-            low, high = (table.key_order(bound, query.compare) for bound in (query.start, query.stop))
-            rows = self._between(b"", None, query, window)
-            if low or high:
-                keyed = ((table.key_in(row, query.compare), row) for row in rows)
-                rows = (row for key, row in keyed if low <= key and (not high or key < high))
+            rows = _in_range(table, query, self._between(b"", None, query, window))
         while page := list(islice(rows, _PAGE_ROWS)):
             yield page
 
@@ -398,9 +418,53 @@ class _OperatorPartition:
             group: Any = None if plain is None else key_decoder(table.keys)(plain)
             columns = zip(table.key_columns, group if len(table.keys) > 1 else [group], strict=True)
             return {**dict(columns), "value": msgspec.json.decode(to_json(row))}
-        value = self._task.plan.step.value
-        fields = value.as_dict(row) if (form := row_format(value.type)) is None else form.queried(row)
-        return fields if self._table.key_columns else {KEY_COLUMN: key.decode(errors="replace"), **fields}
+        return _queried_row(table, self._task.plan.step.value, key, row)
+
+
+def _queried_row(table: QueriedTable, value: ValueType, key: bytes, row: Any) -> Row:
+    """Convert a record key and a row of the type `value` to a dict for a query response."""
+    fields = value.as_dict(row) if (form := row_format(value.type)) is None else form.queried(row)
+    return fields if table.key_columns else {KEY_COLUMN: key.decode(errors="replace"), **fields}
+
+
+def _in_range(table: QueriedTable, query: RowQuery, rows: Iterator[Row]) -> Iterator[Row]:
+    """Return the rows whose keys are within the query's bounds."""
+    low, high = (table.key_order(bound, query.compare) for bound in (query.start, query.stop))
+    if not low and not high:
+        return rows
+    keyed = ((table.key_in(row, query.compare), row) for row in rows)
+    return (row for key, row in keyed if low <= key and (not high or key < high))
+
+
+class _DirectPartition:
+    """Reads one partition of a direct view for queries. A range query scans all rows."""
+
+    def __init__(self, view: DirectView, groups: TablePartition | OperatorTask, table: QueriedTable) -> None:
+        self.partition = groups.partition
+        self._groups = groups
+        self._rows = DirectRows(view, groups)
+        self._value = view.step.value
+        self._table = table
+
+    def windows(self) -> list[int]:
+        return []
+
+    def closed_before(self) -> int | None:
+        return None
+
+    def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:  # noqa: ARG002
+        """Yield pages of the rows that match the query's key or key range."""
+        table = self._table
+        if query.key:
+            if isinstance(self._groups, OperatorTask) and _has_ranges_per_key(self._groups.plan):
+                self._groups.store.view.prepare_ranges()
+            key = table.record_key(query.key)
+            if (row := self._rows.get(key)) is not None:
+                yield [_queried_row(table, self._value, key, row)]
+            return
+        rows = _in_range(table, query, (_queried_row(table, self._value, *pair) for pair in self._rows.rows()))
+        while page := list(islice(rows, _PAGE_ROWS)):
+            yield page
 
 
 class _ProcessorPartition(_OperatorPartition):

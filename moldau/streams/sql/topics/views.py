@@ -14,6 +14,7 @@ from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.structs.registry import derived_schema
+from moldau.streams.dsl.direct_views import ViewForms, add_direct_view
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.materialized import RecentResultsNode, add_recent_results
 from moldau.streams.dsl.plan import ExecutionPlan
@@ -101,11 +102,17 @@ class WrittenTopics:
 
 
 def write_view(
-    statement: CreateView, query: Node, relation: Relation, columns: Mapping[str, str], translation: Translation
+    statement: CreateView,
+    query: Node,
+    relation: Relation,
+    columns: Mapping[str, str],
+    translation: Translation,
+    forms: ViewForms,
 ) -> ViewDeclaration:
     """Add the steps that write a view's rows to its topic and keep them for queries. Return the view's declaration.
 
-    `columns` maps each column to its field. Raise SqlError if an option does not fit the view.
+    `columns` maps each column to its field. If the view has a direct form too, it is added to `forms`. Raise SqlError
+    if an option does not fit the view.
     """
     options = parsed_options(statement, VIEW_OPTIONS)
     if options.pop("updating", False) and relation.changes is not Changes.UPDATES:
@@ -121,6 +128,10 @@ def write_view(
     if "key_format" in options:
         options["key_type"] = _key_type(statement, relation, columns, result)
     result.stream.to(create=True, **options)
+    if relation.changes is Changes.UPDATES and relation.key is not None:
+        direct = add_direct_view(result.stream._step, relation.key, translation.step_names)
+        if direct is not None:
+            forms.views[statement.name] = direct
     if keep is not None:
         _keep_for_queries(translation.view, relation, result, keep)
     names = {attribute: column for column, attribute in result.rows.attributes.items()}
