@@ -14,7 +14,6 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import reduce
-from sys import getsizeof
 from typing import Any
 
 import numpy as np
@@ -22,11 +21,10 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.frames import select_columns
-from moldau.streams.state.row_tuples import Key, Row, from_tuples, to_tuples
+from moldau.streams.state.row_tuples import NO_TUPLES, Key, Row, from_tuples, to_tuples
 from moldau.streams.state.spilled_rows import DELETED, SpilledRows
 
-_TUPLE_ROWS = 512  # the most rows to keep as tuples; each commit that changes their dict copies it
-_TUPLE_BYTES = 200  # the size of a dict entry and its two tuples, without their values
+_TUPLE_ROWS = 2048  # the most rows to keep as tuples
 _MIN_LAYER_ROWS = 4096  # Recent changes become a separate layer once they exceed this many rows.
 _GROWTH_FACTOR = 4  # how many times larger a layer is than the next newer one
 _INDEX_THRESHOLD = 8  # A lookup uses the index if the frame's rows outnumber the wanted keys by this factor.
@@ -101,15 +99,14 @@ class LayeredFrame:
     Any thread may read an instance that is no longer being changed.
     """
 
-    __slots__ = ("_base", "_keys", "_memory_bytes", "_merged", "_older", "_tuple_bytes", "_tuples", "spilled")
+    __slots__ = ("_base", "_keys", "_memory_bytes", "_merged", "_older", "_tuples", "spilled")
 
     def __init__(self, empty: pl.DataFrame, keys: Sequence[str], spilled: SpilledRows | None = None) -> None:
         self.spilled = spilled
         self._older: tuple[_Layer, ...] = ()  # the newest last
         self._keys = keys
         self._base = _Layer(empty, keys)  # the recent changes before those in `_tuples`
-        self._tuples: dict[Key, Row] = {}  # Copies share this dict, so it is replaced and never changed.
-        self._tuple_bytes = 0
+        self._tuples = NO_TUPLES
         self._merged: pl.DataFrame | None = empty  # caches `_recent`
         self._memory_bytes: int | None = None  # caches the size of the frames
 
@@ -118,26 +115,20 @@ class LayeredFrame:
         """All recent changes as one frame."""
         if self._merged is None:
             base = self._base.rows
-            self._merged = _replaced(base, from_tuples(self._tuples.values(), base.schema), self._keys)
+            self._merged = _replaced(base, from_tuples(self._tuples.rows(), base.schema), self._keys)
         return self._merged
 
     @_recent.setter
     def _recent(self, rows: pl.DataFrame) -> None:
         self._base = _Layer(rows, self._keys)
-        self._tuples = {}
-        self._tuple_bytes = 0
+        self._tuples = NO_TUPLES
         self._merged = rows
 
     def put_tuples(self, rows: Iterable[Row]) -> None:
         """Add rows, or replace those with the same keys. The keys must be the leading columns."""
-        tuples = self._tuples = self._tuples.copy()
+        self._tuples = self._tuples.updated(rows, len(self._keys))
         self._merged = None
-        for row in rows:
-            key = row[: len(self._keys)]
-            old = tuples.get(key)
-            self._tuple_bytes += sum(map(getsizeof, row)) + (-sum(map(getsizeof, old)) if old else _TUPLE_BYTES)
-            tuples[key] = row
-        if len(tuples) > _TUPLE_ROWS:
+        if self._tuples.height > _TUPLE_ROWS:
             self._recent = self._recent.rechunk()
             self._fold()
 
@@ -291,7 +282,7 @@ class LayeredFrame:
 
     def memory_rows(self) -> int:
         """Return the number of rows in memory. A key that is in several layers counts several times."""
-        return len(self._tuples) + sum(layer.height for layer in (self._base, *self._older))
+        return self._tuples.height + sum(layer.height for layer in (self._base, *self._older))
 
     def memory_bytes(self) -> int:
         if self._memory_bytes is None:
@@ -301,7 +292,7 @@ class LayeredFrame:
             sizes = (int(frame.estimated_size()) + row * frame.height + _FRAME_BYTES for frame in frames)
             self._memory_bytes = _COPIES * sum(sizes)
         # The tuples count twice, because a read may add a frame with the same rows.
-        return self._memory_bytes + (2 * self._tuple_bytes + _COPIES * _FRAME_BYTES if self._tuples else 0)
+        return self._memory_bytes + (2 * self._tuples.size_bytes + _COPIES * _FRAME_BYTES if self._tuples.height else 0)
 
     def prepare_queries(self) -> None:
         for layer in self._older:
@@ -316,7 +307,6 @@ class LayeredFrame:
         clone._keys = self._keys
         clone._base = self._base
         clone._tuples = self._tuples
-        clone._tuple_bytes = self._tuple_bytes
         clone._merged = self._merged
         clone._memory_bytes = self._memory_bytes
         return clone

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import compress
+from contextlib import suppress
+from operator import itemgetter
 
 import numpy as np
 import polars as pl
@@ -19,9 +20,17 @@ import polars as pl
 from moldau.streams.aggregation.partial.partial_aggregates import OWNER, UPDATED, WINDOW, Aggregator
 from moldau.streams.aggregation.partial.result_headers import EARLY
 from moldau.streams.aggregation.partial.table_partition import TablePartition
-from moldau.streams.aggregation.partial.table_rows import result_rows
+from moldau.streams.aggregation.partial.table_rows import marked
 from moldau.streams.aggregation.partial.window_assignment import clock_pane, pane_windows
-from moldau.streams.columnar.frames import constant_column, drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.batch import ChangeKind
+from moldau.streams.columnar.frames import (
+    constant_column,
+    drop_columns,
+    select_columns,
+    set_columns,
+    stacked,
+    take_rows,
+)
 from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.dsl.topology import needs_old_values
 from moldau.streams.dsl.windows import Hopping
@@ -61,6 +70,7 @@ class CombinedPartitions:
         self._format = ChangelogFormat(aggregator)
         self._schema = aggregator.schema | {OWNER: pl.Int64}
         self._key_size = len(aggregator.keys)
+        self._result_order = itemgetter(-1, len(aggregator.group), *range(len(aggregator.group)))
         self._fits_tuples = fits_tuples(aggregator.schema, aggregator.keys)
         self._early_places: list[_Place] = []
         self._early_starts: dict[int, set[int]] = {}
@@ -121,7 +131,11 @@ class CombinedPartitions:
 
     def _update(self, places: Sequence[_Place], old: list[Row], new: list[Row], now_ms: int) -> bool:
         """Merge new rows into old ones, and store and emit the outcome. If merging fails, only return false."""
-        parts = from_tuples(old + new, self._schema)
+        rows = old + new
+        if not self._emits_old_values:
+            with suppress(TypeError):  # Sorting here only spares `finish` the work. It fails for null keys.
+                rows = sorted(rows, key=self._result_order)
+        parts = from_tuples(rows, self._schema)
         try:
             changed = self._aggregator.merge_rows(parts)
             if self._policy.source.tolerant:
@@ -171,7 +185,8 @@ class CombinedPartitions:
             wanted[owner, key[:-1]].update(own if starts is None else starts[owner].intersection(own))
         panes = [
             (owner, (*group, pane))
-            for (owner, group), windows in compress(wanted.items(), wanted.values())
+            for (owner, group), windows in wanted.items()
+            if windows
             for pane in self._tables[owner].view.panes_of(windows)
         ]
         rows = self._stored(panes)
@@ -187,7 +202,7 @@ class CombinedPartitions:
             return
         headers = None if self._group.window is None else EARLY
         try:
-            results = result_rows(self._aggregator, None if old is None else self._whole(old), self._whole(changed))
+            results = self._finished(old, changed)
         except RECORD_ERRORS:  # Let the partitions find and report the groups that fail.
             before = {} if old is None else _by_owner(old)
             for owner, rows in _by_owner(changed).items():
@@ -202,6 +217,14 @@ class CombinedPartitions:
                 self._results(owner, rows, headers)
         else:
             self._results(owners, results, headers)
+
+    def _finished(self, old: pl.DataFrame | None, changed: pl.DataFrame) -> pl.DataFrame:
+        """Return the sorted results of changed rows. A row's result from `old` precedes it as an UPDATE_BEFORE."""
+        rows = self._whole(changed)
+        if old is not None and old.height:
+            before = select_columns(self._whole(old), rows.columns)
+            rows = stacked([marked(before, ChangeKind.UPDATE_BEFORE), marked(rows, ChangeKind.INSERT)]).rechunk()
+        return self._aggregator.finish(rows)
 
     def _shares_groups(self, rows: pl.DataFrame) -> bool:
         """Return whether a group has rows in several partitions, which is possible only without repartitioning."""

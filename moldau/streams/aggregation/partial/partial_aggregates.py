@@ -35,7 +35,7 @@ from moldau.streams.aggregation.partial.exact_sums import (
 )
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, window_ends
 from moldau.streams.aggregation.summaries import ResultFailed, Summary, create_summary, result_column, stored_values
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import CHANGE, KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import constant_column, frame_of, select_columns, take_columns, take_rows
 from moldau.streams.columnar.grouping import Groups, few_groups, first_rows, groups_of, sorted_by
@@ -340,7 +340,7 @@ class Aggregator:
 
     def merge_rows(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Merge the partial aggregates of one frame into one row per group and window."""
-        keys = [*self.keys, *owner_column(parts)]
+        keys = [*self.keys, *_if_present(parts, OWNER)]
         if (merged := self._merged_by_kernel(parts, keys)) is not None:
             return merged
         columns = list(map(merged_column, self.parts))
@@ -365,17 +365,21 @@ class Aggregator:
     def finish(self, parts: pl.DataFrame, failed: OnFailure | None = None) -> pl.DataFrame:
         """Turn partial aggregates into result rows, sorted by partition, window and group.
 
+        The columns OWNER and CHANGE are kept if they exist. A group's old result precedes its new one.
+
         If a result cannot be computed, call `failed`. Without that callback, raise ResultFailed.
         """
         what = self.what
-        owner = owner_column(parts)
-        order = [*owner, WINDOW, *self.group]
+        owner = _if_present(parts, OWNER)
+        change = _if_present(parts, CHANGE)
+        order = [*owner, WINDOW, *self.group, *change]
         parts = sorted_by(parts, order) if (ordered := sorted_as_tuples(parts, order)) is None else ordered
         columns: list[pl.Expr | pl.Series] = [parts[name] for name in (*owner, *self.group)]
         if what.group.window is not None:
             starts = parts[WINDOW]
             columns += [starts.alias(WINDOW_START), window_ends(what.group.fixed_window, starts).alias(WINDOW_END)]
         columns += [self._finished(parts, name) for name in what.aggregates]
+        columns += [parts[name] for name in change]
         ready = [column for column in columns if isinstance(column, pl.Series)]
         finished = frame_of(ready) if len(ready) == len(columns) else parts.select(columns)
         for name, summary in self._summaries.items():
@@ -428,9 +432,8 @@ def ignore_failure(_group: Sequence[Any], _error: Exception) -> None:
     """
 
 
-def owner_column(frame: pl.DataFrame) -> list[str]:
-    """Return `[OWNER]` if the frame has that column, and otherwise an empty list."""
-    return [OWNER] if OWNER in frame.columns else []
+def _if_present(frame: pl.DataFrame, name: str) -> list[str]:
+    return [name] if name in frame.columns else []
 
 
 def _groups_without_polars(frame: pl.DataFrame, by: Sequence[str]) -> Groups | None:

@@ -19,9 +19,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
     RECORDS,
     UPDATED,
     Aggregator,
-    OnFailure,
     ignore_failure,
-    owner_column,
 )
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.frames import constant_column, select_columns
@@ -36,7 +34,6 @@ from moldau.streams.engine.error_handling import (
     reported_row,
 )
 from moldau.streams.state.aggregate_store import AggregateStore
-from moldau.streams.state.row_tuples import sorted_as_tuples
 
 ResultWriter = Callable[[pl.DataFrame, bytes | None], None]  # takes results and their packed headers
 
@@ -61,14 +58,20 @@ class TableRows:
         With `emits_old_values`, a row that is also in `old` emits two results. The old result comes first, marked as
         UPDATE_BEFORE.
         """
-        before = None
+        aggregator = self.aggregator
+        results = aggregator.finish(changed, self._fail_group)
         if self.emits_old_values and old is not None and old.height:
-            before = old.join(changed, on=self.aggregator.keys, how="semi", nulls_equal=True)
-        self._results(result_rows(self.aggregator, before, changed, self._fail_group), headers)
+            before = aggregator.finish(
+                old.join(changed, on=aggregator.keys, how="semi", nulls_equal=True), ignore_failure
+            )
+            both = pl.concat([marked(before, ChangeKind.UPDATE_BEFORE), marked(results, ChangeKind.INSERT)])
+            window = [] if aggregator.what.group.window is None else [WINDOW_START]
+            results = both.sort([*window, *aggregator.group], maintain_order=True)
+        self._results(results, headers)
 
     def delete(self, rows: pl.DataFrame) -> None:
         self.store.delete(rows)
-        self._results(_marked(self.aggregator.finish(rows, ignore_failure), ChangeKind.DELETE), None)
+        self._results(marked(self.aggregator.finish(rows, ignore_failure), ChangeKind.DELETE), None)
 
     def drop_expired(self, parts: pl.DataFrame) -> int:
         """Count the input records of these partial aggregates as dropped, and return their number."""
@@ -122,20 +125,6 @@ class TableRows:
         return error
 
 
-def result_rows(
-    aggregator: Aggregator, old: pl.DataFrame | None, changed: pl.DataFrame, failed: OnFailure | None = None
-) -> pl.DataFrame:
-    """Return the sorted results of changed rows. A row's result from `old` precedes it as an UPDATE_BEFORE."""
-    results = aggregator.finish(changed, failed)
-    if old is None or not old.height:
-        return results
-    before = aggregator.finish(old, ignore_failure)
-    both = pl.concat([_marked(before, ChangeKind.UPDATE_BEFORE), _marked(results, ChangeKind.INSERT)])
-    window = [] if aggregator.what.group.window is None else [WINDOW_START]
-    order = [*owner_column(both), *window, *aggregator.group]
-    return both.sort(order, maintain_order=True) if (ordered := sorted_as_tuples(both, order)) is None else ordered
-
-
 def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any], error: Exception) -> None:
     """Report a failed partial aggregate to the error policy, and count all its records as dropped."""
     hidden = [UPDATED, *aggregator.remainders]
@@ -149,6 +138,6 @@ def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any],
     policy.fail(record, error, part[RECORDS])
 
 
-def _marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
+def marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
     """Return the results with a column that gives each row the change kind `kind`."""
     return results.hstack([constant_column(CHANGE, int(kind), pl.Int8, results.height)])

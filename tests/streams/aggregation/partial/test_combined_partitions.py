@@ -20,7 +20,7 @@ from moldau.streams.aggregation.partial import combined_partitions, early_result
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_partition import TablePartition
-from moldau.streams.state import layered_frame
+from moldau.streams.state import layered_frame, row_tuples
 from tests.support.scale import amount, seed_range
 
 SECOND = timedelta(seconds=1)
@@ -91,7 +91,11 @@ def history(name: str, seed: int) -> list[object]:
         for topic in "out", "rare":
             for record in driver.read(topic):
                 results[topic, record.key].append(record)
-        if name in ("early", "reduce"):  # A key is in several partitions, whose results have no defined order.
+        if name in (
+            "by-key",
+            "early",
+            "reduce",
+        ):  # The results of different partitions have no defined order.
             for records in results.values():
                 records.sort(key=repr)
         changelog |= {(record.partition, record.key): record.value for record in driver.read("app-t-changelog")}
@@ -106,6 +110,7 @@ def history(name: str, seed: int) -> list[object]:
 @pytest.mark.parametrize("seed", seed_range("combined_partitions", test=1, prove=12))
 def test_one_run_equals_separate_runs(name: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layered_frame, "_TUPLE_ROWS", 2)
+    monkeypatch.setattr(row_tuples, "_NEWEST_ROWS", 1)
     monkeypatch.setattr(layered_frame, "_MIN_LAYER_ROWS", 2 + seed % 2 * 100)
     monkeypatch.setattr(early_results, "QUERY_ROWS", 4)
     with spy(TablePartition, "put_merged") as put_merged:
