@@ -142,6 +142,7 @@ class ExecutionPlan:
         self.written_order: Sequence[str] = ()  # the SQL queries that are told to join in the order of FROM
         self.query_keys: Mapping[str, object] = {}  # by SQL query: a value that changes if its record keys do
         self.rounding = DecimalRounding()
+        self.output_epochs: Mapping[str, int] = {}  # from the manifest; see `engine/outputs/held_rows.py`
         self.view_forms = ViewForms()
         self.direct_views: Mapping[str, DirectView] = {}  # the views that have no stored rows of their own, by name
         self._omitted_sent: set[str] = set()

@@ -31,6 +31,7 @@ from moldau.streams.editing.field_edits import FieldEdits
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import (
+    ANY_TOPIC,
     ProgramGraph,
     Stage,
     clock_option,
@@ -222,6 +223,7 @@ class Comparison:
             rejects_rounding=self.stored.rejects_rounding,
             written_order=sorted(self.graph.plan.written_order),
             direct_views=self.current.direct_views,
+            output_epochs=self.stored.with_new_epoch(self._removed_topics()),
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
@@ -242,6 +244,13 @@ class Comparison:
         """The output topics removed by the edit. Only outputs that held a table are included."""
         tables = (topic for topic, output in self.stored.outputs.items() if output.meaning not in (None, _REMOVED))
         return sorted(topic for topic in tables if topic not in self.graph.sinks)
+
+    def _removed_topics(self) -> set[str]:
+        """Return the topics of `removed_outputs`, including those that were chosen per record."""
+        removed = set(self.removed_outputs)
+        if ANY_TOPIC in removed:
+            return removed | (self._storage.routed_topics() - self.graph.sinks.keys())
+        return removed
 
     @property
     def moved_inputs(self) -> list[str]:

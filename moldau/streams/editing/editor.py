@@ -17,6 +17,7 @@ from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, RECREATED, Comparison
 from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
+from moldau.streams.editing.held_output import check_held_output
 from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
 from moldau.streams.editing.replay import ReplayResources
@@ -61,6 +62,7 @@ class ProgramEditor:
         for topic in first.interrupted_streams:
             logger.warning("output %r: %s. To get all rows, write to a new topic and rebuild", topic, DOWNGRADED)
         decision = Decision(first, storage, mode, resources)
+        check_held_output(first, storage, decision.rebuild.scope if decision.rebuild else None)
         if keeps and first.has_lost_offsets():
             _warn_of_repartitioned_records(self.graph.plan, storage)
         if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
@@ -86,6 +88,7 @@ class ProgramEditor:
                 storage.save(manifest)
                 _log_changes(comparison, keeps=keeps)
         self.graph.plan.use_layouts(manifest.layouts)
+        self.graph.plan.output_epochs = manifest.output_epochs
         _log_removals(first)
         if first.saved is None and not first.progress:
             _warn_of_earlier_rows(self.graph, storage)

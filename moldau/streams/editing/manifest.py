@@ -5,6 +5,8 @@ It is stored in the topic `APP-program-manifest`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from moldau.core.base.decoding import prepared
@@ -128,6 +130,11 @@ class Manifest(msgspec.Struct):
     rejects_rounding: bool = False  # whether `moldau.rounding=auto` rejects numbers, as version 0.4 did
     written_order: list[str] = []  # the SQL queries whose record keys come from joins in the order of FROM
     direct_views: bool = False  # whether views may use the rows of their aggregations; see `dsl/direct_views.py`
+    output_epochs: dict[str, int] = {}  # by topic; see `engine/outputs/held_rows.py`
+
+    def with_new_epoch(self, outputs: Iterable[str]) -> dict[str, int]:
+        """Return the `output_epochs` that make all held records for these topics outdated."""
+        return self.output_epochs | dict.fromkeys(sorted(outputs), max(self.output_epochs.values(), default=0) + 1)
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""

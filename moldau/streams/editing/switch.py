@@ -51,6 +51,7 @@ class Switch:
         storage.delete_topic(checkpoint_topic(scope.graph.plan.app))
         manifest = comparison.accepted(scope.replaced, filled_outputs(comparison, scope), progress)
         manifest.partly_sent = sorted(set(manifest.partly_sent) - scope.sent)
+        manifest.output_epochs = manifest.with_new_epoch(results.tables)
         storage.finish(replace(manifest, rebuilds=self._next_number), progress)
 
     @property

@@ -6,11 +6,14 @@ The records share the table's changelog, so they need no topic of their own:
     0xC1 + a row's key in a `KeyedStore`      a `HeldRow` in msgpack
 
 No other changelog key starts with 0xC1. Snapshots do not include these records, so none is taken while any exist.
+
+An output gets a new *epoch* in the program's manifest when a rebuild rewrites it, or an edit removes it. Its records
+from earlier epochs are outdated, and are dropped when they are read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -36,32 +39,47 @@ class HeldRow(msgspec.Struct, array_like=True):
     """The latest records of a table's row, by topic.
 
     `before` is a digest of the row that the topics still show. It is empty if they have no row, and None if unknown.
+    `epoch` is the highest epoch of any output when the row was stored.
     """
 
     before: bytes | None = None
     records: dict[str, HeldRecord] = {}
+    epoch: int = 0
 
 
 _decode = msgspec.msgpack.Decoder(HeldRow).decode
 
 
+def current_row(data: bytes, epochs: Mapping[str, int]) -> HeldRow:
+    """Decode a held row, without its outdated records. `epochs` has the epoch of each output topic, unless it is 0."""
+    row = _decode(data)
+    for topic, epoch in epochs.items():
+        if epoch > row.epoch:
+            row.records.pop(topic, None)
+            row.before = None  # A rewritten topic shows a later row than the others.
+    return row
+
+
 class HeldRows:
     """The held rows of one partition. `size_bytes` is 0 exactly if there are none."""
 
-    def __init__(self, changelog: ChangelogWriter, memory: MemoryBudget) -> None:
+    def __init__(self, changelog: ChangelogWriter, memory: MemoryBudget, epochs: Mapping[str, int]) -> None:
         self.size_bytes = 0
         self.store = KeyedStore(memory)
         self._changelog = changelog
+        self._epochs = epochs
+        self._epoch = max(epochs.values(), default=0)
 
     def restored(self) -> None:
         self.size_bytes = sum(_size(data) for _, data in self.store.range(b""))
 
     def get(self, key: bytes) -> HeldRow | None:
         data = self.store.get(key)
-        return None if data is None else _decode(data)
+        return None if data is None else current_row(data, self._epochs)
 
     def put(self, key: bytes, row: HeldRow) -> None:
         """Store a row, or delete it if it has no records."""
+        row.epoch = self._epoch
         data = msgspec.msgpack.encode(row) if row.records else None
         self.size_bytes += _size(data) - _size(self.store.get(key))
         self.store.put_or_delete(key, data)
@@ -71,7 +89,7 @@ class HeldRows:
         for key, data in self.store.range(b""):
             self.store.delete(key)
             self.size_bytes -= _size(data)
-            yield _decode(data), _size(data)
+            yield current_row(data, self._epochs), _size(data)
 
     def write_changes(self) -> None:
         keys, values = self.store.take_changes()
@@ -82,13 +100,18 @@ def _size(data: bytes | None) -> int:
     return 0 if data is None else ROW_BYTES + len(data)
 
 
+def held_pairs(records: Iterable[Pair]) -> list[Pair]:
+    """Return the changelog records that belong to held rows, without their prefix."""
+    return [(key[1:], value) for key, value in records if key and key[0] == PREFIX[0]]
+
+
 def without_held_rows(log: Changelog, restore: Callable[[list[Pair]], object]) -> Changelog:
     """Return a table's own part of its changelog. While that is read, `restore` gets the records of held rows."""
 
     def batches() -> Iterator[Sequence[Pair]]:
         for batch in log.batches():
-            if held := [(key[1:], value) for key, value in batch if key and key[0] == PREFIX[0]]:
-                restore(held)  # type: ignore[arg-type]
+            if held := held_pairs(batch):
+                restore(held)
                 batch = [pair for pair in batch if not (pair[0] and pair[0][0] == PREFIX[0])]
             yield batch
 

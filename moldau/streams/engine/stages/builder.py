@@ -71,7 +71,7 @@ class StageBuilder:
         return ChangelogWriter(topic, partition, self._engine.write, self._engine.write_many)
 
     def held_rows(self, changelog: str, partition: int) -> HeldRows:
-        return HeldRows(self.changelog(changelog, partition), self._engine.memory)
+        return HeldRows(self.changelog(changelog, partition), self._engine.memory, self._plan.output_epochs)
 
     def _source(self, topic: str) -> SourceStage:
         engine, copied = self._engine, self._plan.table_sources.get(topic, [])
