@@ -141,7 +141,7 @@ def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
     for item in items:
         driver.put("bids", Bid(item, 15))
     driver.run()
-    assert {b"chunk", b"", items[1].encode()} <= {each.key for each in driver.read("app-t-repartition")}
+    assert {b"chunk", items[1].encode()} <= {each.key for each in driver.read("app-t-repartition")}
     for item in items[:9]:
         driver.send("bids", Bid(item, 15))
     driver.advance(timedelta(minutes=1))

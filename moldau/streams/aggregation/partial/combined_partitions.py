@@ -41,7 +41,7 @@ from moldau.streams.state.formats.internal_formats import ChangelogFormat
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.row_tuples import Key, Row, fits_tuples, from_tuples, to_tuples
 
-COMBINED_ROWS = 256  # Up to this many rows per partition, one run for all partitions is faster.
+COMBINED_ROWS = 128  # Up to this many rows per partition, one run for all partitions is faster.
 
 _Place = tuple[int, Key]  # a partition, and a group followed by its pane
 
