@@ -55,13 +55,13 @@ def changes(seed, count, prices=(-7, -1, 0, 1, 2, 5, 5, 10, 25)):
         yield table, key, None if table in KEYS and rng.random() < 0.2 else row, now
 
 
-def _named_tables(text):
+def named_tables(text):
     return [name for name in COLUMNS if name in text.lower()]
 
 
 def view_app(query, setup="", *, computes_time=False):
     """Return the program that writes `query` to the topic `v`. The query starts in line 5 of its script."""
-    named = _named_tables(f"{setup};{query}")  # declaring all tables takes longer than compiling most queries
+    named = named_tables(f"{setup};{query}")  # declaring all tables takes longer than compiling most queries
     tables = "".join(f"{_DECLARED[name]}\n" if name in named else "\n" for name in COLUMNS)
     if computes_time:
         tables = tables.replace("placed TIMESTAMPTZ", "raw TEXT, placed AS raw::TIMESTAMPTZ")
@@ -134,7 +134,7 @@ def database(events, query, setup=""):
     `tumbled('bids', size)` and `hopped('bids', slide, size)` add window bounds.
     """
     db = reference_connection()
-    for name in _named_tables(f"{setup};{query}"):
+    for name in named_tables(f"{setup};{query}"):
         db.execute(f"CREATE TEMP TABLE {name} ({COLUMNS[name].replace(' PRIMARY KEY', '')})")
         own = [(key, row) for table, key, row, _ in events if table == name]
         rows = filter(None, dict(own).values()) if name in KEYS else [row for _, row in own]

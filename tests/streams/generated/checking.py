@@ -89,8 +89,8 @@ class Checker:
         closed_until = self._drained_until if rows.is_immediate and old_rows.is_immediate else self._closed_until
         if any(f"'{name}'" in rows.sql and f'"{name}"' not in old.text for name in STREAM_TOPICS):
             closed_until = -1  # a new input is read from its beginning
-        _load(self._records)
-        due = Counter(row for row in _query(old_rows) if self._closed_until < row[1] <= self._read_until)
+        load_records(self._records)
+        due = Counter(row for row in expected_rows(old_rows) if self._closed_until < row[1] <= self._read_until)
         written = {row[:2] for row in output.rows}
         owed = Counter(row for row in due.elements() if row[1] > output.read_until and row[:2] not in written)
         self._streams[topic] = _StreamOutput(
@@ -124,19 +124,13 @@ class Checker:
                 self._tables[topic][key] = value
 
     def _compare(self) -> None:
-        _load(self._records)
+        load_records(self._records)
         for topic, relation in self._program.topics.items():
-            expected = _query(relation)
-            (self._compare_table if relation.is_table else self._compare_stream)(topic, expected)
-
-    def _compare_table(self, topic: str, rows: list[Row]) -> None:
-        """If rows share a key, the topic may have any of them."""
-        actual = {(key, value["g"], value["v"]) for key, value in self._tables[topic].items() if value is not None}
-        expected = {(key, g, v) for key, _, g, v in rows}
-        is_right = actual <= expected and len(actual) == len({row[0] for row in expected})
-        assert is_right, (
-            f"wrong table: {topic} has (key, g, v) {sorted(actual, key=str)}, DuckDB {sorted(expected, key=str)}"
-        )
+            expected = expected_rows(relation)
+            if relation.is_table:
+                compare_table(topic, self._tables[topic], expected)
+            else:
+                self._compare_stream(topic, expected)
 
     def _compare_stream(self, topic: str, rows: list[Row]) -> None:
         output = self._streams[topic]
@@ -150,12 +144,22 @@ class Checker:
         )
 
 
+def compare_table(topic: str, values: dict[Any, Any], rows: list[Row]) -> None:
+    """Compare a topic's values by key with DuckDB's rows. If rows share a key, the topic may have any of them."""
+    actual = {(key, value["g"], value["v"]) for key, value in values.items() if value is not None}
+    expected = {(key, g, v) for key, _, g, v in rows}
+    is_right = actual <= expected and len(actual) == len({row[0] for row in expected})
+    assert is_right, (
+        f"wrong table: {topic} has (key, g, v) {sorted(actual, key=str)}, DuckDB {sorted(expected, key=str)}"
+    )
+
+
 @functools.cache
 def _database() -> duckdb.DuckDBPyConnection:
     return duckdb.connect(config={"threads": 1})
 
 
-def _load(records: list[Record]) -> None:
+def load_records(records: list[Record]) -> None:
     columns = "topic text, k bigint, t bigint, is_delete bool, g bigint, v bigint, w bigint"
     _database().execute(f"create or replace table records ({columns})")
     rows = [(topic, key, time, value is None, *map((value or {}).get, "gvw")) for topic, key, time, value in records]
@@ -163,6 +167,6 @@ def _load(records: list[Record]) -> None:
         _database().execute(f"insert into records values {', '.join(map(str, rows)).replace('None', 'null')}")
 
 
-def _query(relation: Relation) -> list[Row]:
+def expected_rows(relation: Relation) -> list[Row]:
     sql = relation.sql.replace(INSTANTS, f"(select {END_MS} as t)")
     return _database().execute(f"select k, t, g, v from {sql}").fetchall()

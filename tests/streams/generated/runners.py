@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Protocol
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from moldau.client.config import Connection
-from moldau.streams import App, TestDriver
+from moldau.streams import App
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.errors import StateMismatch
@@ -27,6 +27,7 @@ from tests.streams.generated.edits import Edit, Outcome
 from tests.streams.generated.operators import CAPTURED_TOPIC, STREAM_TOPICS, TABLE_TOPICS
 from tests.streams.generated.programs import Program
 from tests.streams.generated.scenarios import END_MS, START_MS, Event, Record, Scenario
+from tests.support.separate_tasks import SeparateTasksDriver
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -52,7 +53,7 @@ class _Interrupted(Exception):
     pass
 
 
-class _LaggingDriver(TestDriver):
+class _LaggingDriver(SeparateTasksDriver):
     """As on a cluster, a commit need not include all pending records."""
 
     random: Random | None = None
@@ -60,23 +61,28 @@ class _LaggingDriver(TestDriver):
 
     def commit_partly(self) -> None:
         commits = 1 if self.random is None else self.random.randint(1, 3)
-        self._visits_left = commits * len(self._positions)
+        self._visits_left = commits * len(self._inputs)
         with suppress(_Interrupted):
             self.run()
         self._visits_left = -1
 
     def _read_global_tables(self) -> None:
-        """`run` calls this once for each partition in each commit."""
+        """`run` calls this once for each topic in each commit."""
         if self._visits_left == 0:
             raise _Interrupted
         self._visits_left -= 1
         super()._read_global_tables()
 
-    def _feed(self, topic: str, partition: int, position: int, records: list[Any]) -> None:
-        if self.random is not None and self.random.random() < 0.3:
-            records = records[: self.random.choice([0, 0, len(records) // 2])]
-        if records:
-            super()._feed(topic, partition, position, records)
+    def _start(self) -> None:
+        self.is_separate = self.random is not None and self.random.random() < 0.5
+        super()._start()
+
+    def _feed(self, topic: str, pending: Any) -> None:
+        for partition, records in list(pending.items()):
+            if self.random is not None and self.random.random() < 0.3:
+                pending[partition] = records[: self.random.choice([0, 0, len(records) // 2])]
+        if pending := {partition: records for partition, records in pending.items() if records}:
+            super()._feed(topic, pending)
 
 
 class DriverRunner:
@@ -86,7 +92,7 @@ class DriverRunner:
         self._prefers_keeping = scenario.prefers_keeping
         self._reads_extra = any(step.read for program in scenario.programs for step in program.used_steps)
         self._driver = _LaggingDriver(
-            _load(scenario.program, directory),
+            load_app(scenario.program.text, directory),
             partitions=scenario.partitions,
             now_ms=START_MS + END_MS,
             strict_clock=True,
@@ -96,7 +102,7 @@ class DriverRunner:
 
     def send(self, record: Record) -> None:
         partition = record.key % self._partitions
-        for key, value in _encoded(record):
+        for key, value in encoded_records(record):
             self._driver.put(record.topic, value, key=key, at=START_MS + record.time, partition=partition)
 
     def apply(self, event: Event) -> None:
@@ -118,16 +124,16 @@ class DriverRunner:
     def deploy(self, edit: Edit) -> Outcome:
         outcome = self._try_options(edit)
         if outcome in (Outcome.STOPPED, Outcome.DECLINED):
-            self._driver.restart(_load(edit.old, self._directory))
+            self._driver.restart(load_app(edit.old.text, self._directory))
         self._driver.run()
         return outcome
 
     def read(self, topic: str) -> list[Result]:
-        return [_result(record.key, record.timestamp, record.value) for record in self._driver.read(topic)]
+        return [decoded_result(record.key, record.timestamp, record.value) for record in self._driver.read(topic)]
 
     def rebuild_beside(self, program: Program, checkpoints: int | None) -> None:
         with suppress(StateMismatch):  # `deploy` reports it
-            rebuild_beside(self._driver, _load(program, self._directory), checkpoints)
+            rebuild_beside(self._driver, load_app(program.text, self._directory), checkpoints)
 
     def close(self) -> None:
         self._retention.close()
@@ -135,7 +141,7 @@ class DriverRunner:
 
     def _try_options(self, edit: Edit) -> Outcome:
         """Try the options that must be exact, and those that the diff rules out. Each must do what the diff says."""
-        app = _load(edit.new, self._directory)
+        app = load_app(edit.new.text, self._directory)
         notes = " ".join(diff(self._driver, app).notes)
 
         def starts(is_promised: bool, is_exact: bool, **option: bool) -> bool:
@@ -214,7 +220,7 @@ class BrokerRunner:
                     unread.discard(message.partition())
                 else:
                     self._offsets[topic, message.partition()] = message.offset() + 1
-                    results.append(_result(message.key(), message.timestamp()[1], message.value()))
+                    results.append(decoded_result(message.key(), message.timestamp()[1], message.value()))
         finally:
             consumer.close()
         return results
@@ -223,24 +229,24 @@ class BrokerRunner:
         producer = Producer({"bootstrap.servers": self._address, "enable.idempotence": True})
         for record in self._pending:
             partition = record.key % self._partitions[record.topic]
-            for key, value in _encoded(record):
+            for key, value in encoded_records(record):
                 producer.produce(record.topic, value, key, partition, timestamp=START_MS + record.time)
         assert producer.flush(60) == 0
         self._pending.clear()
         connection = Connection.build(self._address, "", overrides={"state.dir": str(self._directory / "state")})
-        plan = _load(self._program, self._directory).plan()
+        plan = load_app(self._program.text, self._directory).plan()
         StreamWorker(plan, connection, ShutdownFlag(), once=True, edits=EditPolicy(on_edit)).run()
 
 
-def _load(program: Program, directory: Path) -> App:
+def load_app(text: str, directory: Path) -> App:
     path = Path(tempfile.mkdtemp(dir=directory), "program.py")
-    path.write_text(program.text)  # fingerprints read the source
+    path.write_text(text)  # fingerprints read the source
     names: dict[str, Any] = {"__name__": path.stem, "__file__": str(path)}
-    exec(compile(program.text, path, "exec", dont_inherit=True), names)
+    exec(compile(text, path, "exec", dont_inherit=True), names)
     return names["app"]
 
 
-def _encoded(record: Record) -> list[tuple[bytes, bytes | None]]:
+def encoded_records(record: Record) -> list[tuple[bytes, bytes | None]]:
     key: object = record.key
     row = None if record.value is None else record.value | {"extra": True}
     values = [row]
@@ -254,7 +260,7 @@ def _encoded(record: Record) -> list[tuple[bytes, bytes | None]]:
     return [(json.dumps(key).encode(), None if value is None else json.dumps(value).encode()) for value in values]
 
 
-def _result(key: bytes | None, timestamp: int, value: bytes | None) -> Result:
+def decoded_result(key: bytes | None, timestamp: int, value: bytes | None) -> Result:
     fields = None if value is None else json.loads(value)
     if fields is not None and "w" in fields:  # of a `RenamedRow`
         fields["v"] = fields["w"]

@@ -101,7 +101,7 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
         running = programs[-2] if has_stopped else programs[-1]
         programs.append(programs[-2] if is_undone else random_edit(random, running, f"e{number}"))
     text = "".join(program.text for program in programs)
-    inputs = _Inputs(random, [topic for topic in STREAM_TOPICS + TABLE_TOPICS if f'"{topic}"' in text])
+    inputs = RandomInputs(random, [topic for topic in STREAM_TOPICS + TABLE_TOPICS if f'"{topic}"' in text])
     events = [Event.RESTART, Event.SNAPSHOT, *[Event.IDLE] * programs[0].may_idle]
     actions: list[Action] = [*inputs.first_rows()]
     for index, program in enumerate(programs):
@@ -128,7 +128,7 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
     return Scenario(programs[0], (*actions, inputs.check()), partitions, spills, lag_seed, random.random() < 0.7)
 
 
-class _Inputs:
+class RandomInputs:
     """Every record has a time of its own. Records are out of order only within a batch."""
 
     def __init__(self, random: Random, topics: list[str]) -> None:

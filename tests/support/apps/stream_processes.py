@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -62,18 +62,22 @@ class Outputs:
 
 
 class Program:
-    """One process of a program, which a kill only interrupts."""
+    """One process of a program, which a kill only interrupts. It imports from `paths` before the checkout."""
 
-    def __init__(self, app: str, address: str, log: Path) -> None:
+    def __init__(self, app: str, address: str, log: Path, *, paths: Sequence[Path] = ()) -> None:
         self._command = [sys.executable, "-m", "moldau", "streams", "run", app]
         self._command += ["-b", address, *(part for pair in CLIENT.items() for part in ("-X", "=".join(pair)))]
         self._log = log
+        self._paths = paths
         self.start()
 
     def start(self) -> None:
         with self._log.open("ab") as log:
             environment = {**os.environ, "PYTHONFAULTHANDLER": "1"}
-            self._process = subprocess.Popen(self._command, cwd=ROOT, env=environment, stdout=log, stderr=log)
+            if self._paths:
+                environment["PYTHONPATH"] = os.pathsep.join(map(str, (*self._paths, ROOT)))
+            directory = self._paths[0] if self._paths else ROOT
+            self._process = subprocess.Popen(self._command, cwd=directory, env=environment, stdout=log, stderr=log)
 
     def kill(self) -> None:
         self.check()
