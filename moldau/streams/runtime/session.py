@@ -235,7 +235,7 @@ class WorkerSession:
                     self._worker.snapshots.take(engine.states)
                     due = self._next_commit_s(began_s)
                     if is_at_cut and self._is_live():
-                        due = cut_due = due - _CUT_LEAD_SHARE * self._commit_interval_s
+                        due = cut_due = self._fetched_s + (1 - _CUT_LEAD_SHARE) * self._commit_interval_s
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
@@ -260,6 +260,8 @@ class WorkerSession:
 
     def _is_feeding_live_input(self) -> bool:
         """Return whether a due commit should wait for the rest of a fetch, which would otherwise miss an interval."""
+        if self._parts and self.cuts.wants_commit(is_early=False):  # a commit before the cut would show nothing
+            return time.monotonic() < self._fetched_s + _PIECE_S
         return bool(self._parts) and time.monotonic() < self._fetched_s + _READ_S and self._has_fetched_all()
 
     def _has_fetched_all(self) -> bool:
