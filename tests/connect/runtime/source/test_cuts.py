@@ -20,6 +20,7 @@ from moldau.connect.runtime.views import task_view
 from moldau.connect.settings import Setting
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.security.limited_user import team_in
+from tests.support.tenants import tenant_broker
 
 CUTS = "__moldau-cuts.db.capture"
 
@@ -141,3 +142,14 @@ def test_a_connector_without_the_rights_runs_and_says_so(tmp_path):
         team.allow(f"create on topic {CUTS}")
         view = task_view(rig.once(capture("a. a. a.")))
         assert (view.records, view.errors) == (1, [])
+
+
+@pytest.mark.slow
+def test_a_tenant_at_its_partition_limit_keeps_capturing(tmp_path):
+    with tenant_broker(tmp_path / "data", names=()) as site:
+        site.add_tenant("red", {"max.partitions": "2"})
+        rig = ConnectRig(tmp_path, site.connection("red/admin"))
+        Admin(rig.connection).create_topic("db.s.a", 1, 1, {})
+        view = task_view(rig.once(capture("a.")))
+    assert view.records == 1
+    assert "max.partitions" in view.errors[0].message
