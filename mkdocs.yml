@@ -249,3 +249,4 @@ nav:
           - internals/decisions/020-mirrors-keep-epochs.md
           - internals/decisions/021-changes-stay-columns.md
           - internals/decisions/022-own-postgresql-protocol.md
+          - internals/decisions/023-one-commit-per-change.md

@@ -16,6 +16,7 @@ Address = tuple[str, int]
 # A Moldau stream program announces its anchor, the input topic by which it divides its work. It puts "+anchor=TOPIC@"
 # into its client id.
 ANCHOR_MARK = "+anchor="
+SOLE_MARK = "*"  # follows the topic if the owner of its first partition does all the work
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 # The client id prefix of Connect workers. They never read their assigned partitions, so they have no lag.
 CONNECT_WORKER = "moldau-connect-worker-"
@@ -131,20 +132,29 @@ class MemberDescription:
         The group of a stream program with several inputs assigns only one topic, the anchor. A member reads the same
         partition numbers of the other inputs.
         """
+        return self._announced.removesuffix(SOLE_MARK)
+
+    @property
+    def has_sole_worker(self) -> bool:
+        """Whether the member runs a stream program in which the owner of the anchor's partition 0 reads everything."""
+        return self._announced.endswith(SOLE_MARK)
+
+    @property
+    def _announced(self) -> str:
         match = _ANCHOR.search(self.client_id) if ANCHOR_MARK in self.client_id else None
         return match[1] if match else ""
 
     @property
     def label(self) -> str:
         """The client id for display, without the `+anchor=TOPIC` that a stream program adds to it."""
-        return self.client_id.replace(f"{ANCHOR_MARK}{self.anchor}@", "@").removesuffix("@")
+        return self.client_id.replace(f"{ANCHOR_MARK}{self._announced}@", "@").removesuffix("@")
 
     def reads(self, topic: str, partition: int) -> bool:
         """Return whether the member reads a partition of one of its group's topics.
 
         A stream program is assigned only one of its input topics, and reads the same partition numbers of the others.
         """
-        return (self.anchor or topic, partition) in self.assignment
+        return (self.anchor or topic, 0 if self.has_sole_worker else partition) in self.assignment
 
 
 class ShareCounts(NamedTuple):
@@ -213,4 +223,6 @@ class GroupDescription:
         readers = [member for member in self.members if not member.client_id.startswith(CONNECT_WORKER)]
         assigned = {key: member for member in readers for key in member.assignment}
         anchored = {partition: member for member in self.members if member.anchor for _, partition in member.assignment}
+        if 0 in anchored and anchored[0].has_sole_worker:
+            return dict.fromkeys([*known, *assigned], anchored[0])
         return {key: anchored[key[1]] for key in known if key[1] in anchored} | assigned if anchored else assigned

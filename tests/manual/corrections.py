@@ -15,4 +15,12 @@ class Correction(NamedTuple):
     reason: str
 
 
-CORRECTIONS: list[Correction] = []
+CORRECTIONS: list[Correction] = [
+    Correction(
+        "8e0d02014",
+        "docs/streams/running.md",
+        "(through pages-per-page-repartition, state in",
+        "(in memory, or between processes through pages-per-page-repartition)\n   │ (state in",
+        "`describe` says that rows bypass the topic inside a process.",
+    ),
+]

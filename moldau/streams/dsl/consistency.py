@@ -71,7 +71,7 @@ class ConsistencyPlan:
         if not stateful:
             return
         obstacle = next(
-            (step for step in stateful if not _is_immediate(step) or self._topics[step] in self._joining), None
+            (step for step in stateful if not is_immediate(step) or self._topics[step] in self._joining), None
         )
         if obstacle or not output.is_table or emits_each_record(stateful[0]):
             if isinstance(output.what, SinkNode):
@@ -111,7 +111,7 @@ def _inputs(step: Step) -> list[Step]:
     return [source.step for source in step.inputs] or ([step.previous] if step.previous else [])
 
 
-def _is_immediate(step: Step) -> bool:
+def is_immediate(step: Step) -> bool:
     """Return whether a stateful step's results are complete as soon as it has processed its input."""
     match step.what:
         case MergeNode(is_ordered=waits):

@@ -227,8 +227,13 @@ class ExecutionPlan:
 
     @property
     def joining_topics(self) -> set[str]:
-        """The topics whose records wait for the table of a stream-table join. They cannot be bypassed in memory."""
-        return {join.waiting for join in self.joins.values()}
+        """The topics whose records look up rows in tables. They are not bypassed in memory.
+
+        The detour takes a commit. That lets a record find the rows that were written at about the same time, such as
+        those of its own transaction, which may become visible a little later.
+        """
+        lookups = (stage for stage in self.operators.values() if isinstance(stage.what, TableLookupNode))
+        return {join.waiting for join in self.joins.values()} | {stage.repartition for stage in lookups}
 
     @property
     def inputs(self) -> list[str]:
@@ -437,7 +442,7 @@ class ExecutionPlan:
         return "\n".join(lines)
 
     def topic_notes(self, step: Step) -> Sequence[str]:
-        """Return a note with the names of a step's internal topics. Return an empty list for a stateless step."""
+        """Return notes on how a step gets its rows and where it keeps its state. A stateless step has none."""
         what = step.what
         if isinstance(what, AggregationNode | OperatorNode):
             stage = self.tables[what.name] if isinstance(what, AggregationNode) else self.operators[what.name]
@@ -447,4 +452,6 @@ class ExecutionPlan:
             repartition, kept = join.repartition, f"the {'global ' * what.table.is_global}table in {join.table}"
         else:
             return []
-        return [f"through {repartition}, {kept}" if repartition else kept]
+        if repartition in self.joining_topics:
+            return [f"through {repartition}, {kept}"]
+        return [f"in memory, or between processes through {repartition}", kept] if repartition else [kept]

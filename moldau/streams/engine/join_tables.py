@@ -249,13 +249,14 @@ class JoinTables:
                 by_table.setdefault(join.what.table, []).append(join)
             else:
                 self.joins.setdefault(join.table, []).append(join)
-        # By topic: the sources that a lookup operator waits for, if the topic's records can reach it in memory.
+        # By topic: the sources that an operator waits for, if the topic's records can reach it in memory.
         self._awaited_sources: dict[str, set[Partition]] = {}
+        joining = plan.joining_topics
         for stage in reversed(plan.stages):
             topics = stage.awaited_topics if isinstance(stage, OperatorPlan) else []
             awaited = self._awaited_sources.setdefault(task_topic(stage), set())
             awaited.update((topic, at) for topic in topics for at in range(partitions[topic]))
-            for source in source_topics(stage):
+            for source in () if stage.repartition in joining else source_topics(stage):
                 self._awaited_sources.setdefault(source, set()).update(awaited)
         self._source_ends: dict[Partition, int] = {}
         self.opened: dict[Partition, JoinTable] = {}
@@ -286,7 +287,7 @@ class JoinTables:
         return [*self._awaited_sources.get(topic, ()), *joined]
 
     def source_ends(self, topics: Sequence[str]) -> dict[Partition, int]:
-        """Return the end offsets that a lookup operator waits for. The result is empty until all of them are known."""
+        """Return the end offsets that an operator waits for. The result is empty until all of them are known."""
         if not all((topic, 0) in self._source_ends for topic in topics):
             return {}
         return {place: end for place, end in self._source_ends.items() if place[0] in topics}

@@ -10,13 +10,15 @@ the broker cannot detect that members with different anchors would run the same 
 in its client id. A new member waits while any other member has a different anchor:
 
     client.id  moldau+anchor=orders@10.0.0.5:8084
+
+With `moldau.consistent=true`, the owner of the anchor's partition 0 runs all tasks. A `*` then follows the anchor.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from moldau.client.model import ANCHOR_MARK, MemberDescription
+from moldau.client.model import ANCHOR_MARK, SOLE_MARK, MemberDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
@@ -25,11 +27,13 @@ EAGER, COOPERATIVE = "range", "cooperative-sticky"
 Partition = tuple[str, int]
 
 
-def checked_strategy(settings: Mapping[str, str]) -> str:
+def checked_strategy(settings: Mapping[str, str], *, is_consistent: bool = False) -> str:
     """Return the configured assignment strategy. Raise ConfigError if stream programs do not support it."""
     chosen = settings.get(STRATEGY, COOPERATIVE)
     if chosen not in (EAGER, COOPERATIVE):
         raise ConfigError(f"{STRATEGY} of a stream program must be {EAGER} or {COOPERATIVE}, not {chosen!r}")
+    if is_consistent and chosen != COOPERATIVE:
+        raise ConfigError(f"moldau.consistent=true needs {STRATEGY}={COOPERATIVE}: remove one of the two settings")
     return chosen
 
 
@@ -37,13 +41,16 @@ class TaskAssignor:
     """Chooses the topics to subscribe to, and maps the assigned partitions to tasks.
 
     `inputs` has the partition count of each topic with tasks. `anchor` is the only topic that the group assigns, or ""
-    if it assigns all topics.
+    if it assigns all topics. With `has_sole_worker`, one member gets all tasks.
     """
 
-    def __init__(self, strategy: str, inputs: Mapping[str, int]) -> None:
+    def __init__(self, strategy: str, inputs: Mapping[str, int], *, has_sole_worker: bool = False) -> None:
         self.strategy = strategy
         self.is_cooperative = strategy == COOPERATIVE
-        self.anchor = max(inputs, key=inputs.__getitem__) if self.is_cooperative and len(inputs) > 1 else ""
+        self.anchor = (
+            max(inputs, key=inputs.__getitem__) if self.is_cooperative and (len(inputs) > 1 or has_sole_worker) else ""
+        )
+        self.has_sole_worker = has_sole_worker
         self._inputs = inputs
 
     @property
@@ -51,12 +58,15 @@ class TaskAssignor:
         return [self.anchor] if self.anchor else list(self._inputs)
 
     def client_id(self, given: str) -> str:
-        return f"{given}{ANCHOR_MARK}{self.anchor}" if self.anchor else given
+        return f"{given}{ANCHOR_MARK}{self.anchor}{SOLE_MARK * self.has_sole_worker}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
         """Return the tasks that the owner of these assigned partitions must run."""
         if not self.anchor:
             return list(assigned)
+        if self.has_sole_worker:
+            numbers = range(self._inputs[self.anchor]) if (self.anchor, 0) in assigned else ()
+            assigned = [(self.anchor, number) for number in numbers]
         return [
             (topic, partition)
             for _, partition in assigned
@@ -71,6 +81,12 @@ class TaskAssignor:
         Two such members could run the same task. Each new member checks the members that are already in the group.
         """
         for member in members:
+            if member.has_sole_worker != self.has_sole_worker:
+                raise KafkaError(
+                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                    f"the process at {member.host} runs {'with' if member.has_sole_worker else 'without'} "
+                    "moldau.consistent=true, unlike this process: waiting until all such processes have stopped",
+                )
             if (other := member.anchor) != self.anchor:
                 theirs, ours = (f"the partitions of {topic or 'each topic'}" for topic in (other, self.anchor))
                 raise KafkaError(

@@ -24,6 +24,11 @@ class StreamsConfig:
         at_least=1,
         doc="How often outputs, state and offsets are committed. With `--once`, at least every second.",
     )
+    is_consistent: bool = option(
+        "moldau.consistent",
+        False,
+        doc="Whether one process does all the work, so that views stay consistent. The others wait to take over.",
+    )
     start_position: str = option(
         SETTING,
         "earliest",

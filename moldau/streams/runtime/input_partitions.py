@@ -1,8 +1,8 @@
 """Detects that an input topic has gained partitions, before any later work is committed.
 
 Without this check, windows would close without the records of the new partitions. Also, a key that moves to another
-partition would have state in two tasks. The partition counts are checked every five seconds. A program with state also
-checks them before each commit that has records. After a change, all tasks restart from the last commit.
+partition would have state in two tasks. The partition counts are checked every five seconds. A program with such steps
+also checks them before each commit that has records. After a change, all tasks restart from the last commit.
 """
 
 from __future__ import annotations
@@ -15,7 +15,11 @@ from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.streams.dsl.clock_filters import ClockFilterNode
+from moldau.streams.dsl.consistency import is_immediate
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.topology import Step
 
 logger = logging.getLogger("moldau.streams")
 
@@ -42,7 +46,7 @@ class PartitionWatch:
         # Use a separate client, because the check also runs in the rebalance callbacks of the group's consumer.
         self._client = connection.admin({"allow.auto.create.topics": False})
         self._known = {topic: partitions[topic] for topic in plan.inputs if topic not in plan.internal_topics}
-        self._has_state = bool(plan.stages)
+        self._is_urgent = bool(keyed_topics(plan)) or any(_needs_all_partitions(stage.step) for stage in plan.stages)
         self._due_s = time.monotonic() + _QUIET_S
         self._has_failed = False
 
@@ -51,7 +55,7 @@ class PartitionWatch:
 
         Do nothing unless a check is due.
         """
-        if not (has_records and self._has_state and not self._has_failed) and time.monotonic() < self._due_s:
+        if not (has_records and self._is_urgent and not self._has_failed) and time.monotonic() < self._due_s:
             return
         self._due_s = time.monotonic() + _QUIET_S
         try:
@@ -68,6 +72,11 @@ class PartitionWatch:
         self._client.poll(0)  # lets the client renew its access token
         metadata = self._client.list_topics(topic, _TIMEOUT_S).topics.get(topic)
         return 0 if metadata is None else len(metadata.partitions)
+
+
+def _needs_all_partitions(step: Step) -> bool:
+    """Return whether a stateful step could give a wrong final result if it learned of a partition late."""
+    return step.has_event_time or not is_immediate(step) or isinstance(step.what, ClockFilterNode | StreamJoinNode)
 
 
 def more_partitions(topics: list[str]) -> KafkaError:

@@ -262,7 +262,8 @@ class WorkerSession:
         """Return whether a due commit should wait for the rest of a fetch, which would otherwise miss an interval."""
         if self._parts and self.cuts.wants_commit(is_early=False):  # a commit before the cut would show nothing
             return time.monotonic() < self._fetched_s + _PIECE_S
-        return bool(self._parts) and time.monotonic() < self._fetched_s + _READ_S and self._has_fetched_all()
+        is_recent = time.monotonic() < self._fetched_s + self._commit_interval_s / 2
+        return bool(self._parts) and is_recent and self._has_fetched_all()
 
     def _has_fetched_all(self) -> bool:
         fetched = len(self.group.open) + len(self.cuts.cut_partitions) - len(self._bypassed.parked)

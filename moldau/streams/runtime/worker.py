@@ -79,7 +79,7 @@ class StreamWorker(WorkerContext):
     ) -> None:
         """With `once`, the worker stops at the end of its input. Raise ConfigError for invalid settings."""
         super().__init__(plan, connection, stopping, once=once)
-        self._strategy = checked_strategy(self.connection.settings)
+        self._strategy = checked_strategy(self.connection.settings, is_consistent=self.options.is_consistent)
         self._first_start = FirstStart(plan, self.connection, self.options.start_position)
         self._retention = RetentionWatch(lambda topic: self._quick_admin.topic_configs(topic), plan.internal_topics)
         self.edits = EditGuard(self, edits or EditPolicy())
@@ -204,7 +204,8 @@ class StreamWorker(WorkerContext):
             lambda topic: max_message_bytes(self._quick_admin, topic),
             self.connection.settings,
         )
-        assignor = TaskAssignor(self._strategy, {topic: partitions[topic] for topic in self.plan.inputs})
+        inputs = {topic: partitions[topic] for topic in self.plan.inputs}
+        assignor = TaskAssignor(self._strategy, inputs, has_sole_worker=self.options.is_consistent)
         session = WorkerSession(self, identity, assignor)
         session.forced_epoch = self.edits.forced_epoch
         session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)

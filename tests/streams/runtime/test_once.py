@@ -19,6 +19,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.handover import Handover
 from moldau.streams.runtime import process, session
 from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.process_pool import ProcessPool
@@ -30,7 +31,14 @@ from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
+@pytest.fixture
+def _through_topics(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Send all rows through the repartition topics, as in a large step."""
+    monkeypatch.setattr(Handover, "local", lambda *_: set())
+
+
 @pytest.mark.slow
+@pytest.mark.usefixtures("_through_topics")
 @pytest.mark.parametrize("idle_s", [0.0, 3600.0], ids=["ends when idle", "ends at the end offsets"])
 def test_it_waits_for_a_broker_that_stalls_after_a_commit(
     idle_s: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -64,6 +72,7 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("_through_topics")
 def test_it_does_not_commit_between_the_partitions_of_its_own_transaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

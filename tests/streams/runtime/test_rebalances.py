@@ -13,6 +13,7 @@ from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.streams import App, col, count
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import KeysMoved
@@ -56,7 +57,14 @@ class Running:
 
     @property
     def tasks(self) -> dict[Any, Any]:
-        return {} if self.worker.engine is None else dict(self.worker.engine._tasks)
+        """An object for each open partition that is replaced when its task is opened again."""
+        if (engine := self.worker.engine) is None:
+            return {}
+        places = list(engine._open)
+        states = {(engine.plan.tables[name].repartition, at): table for (name, at), table in engine.tables.items()}
+        for topic, stage in list(engine._sources.items()):
+            states |= {(topic, at): copiers for at, copiers in list(stage.copies.items())}
+        return {place: states.get(place) for place in places}
 
     @property
     def total(self) -> int:
@@ -116,6 +124,28 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             assert (stale, first.failures, second.failures) == ([], [], [])
             assert first.worker.session is session
             assert all(first.tasks[place] is before[place] for place in kept)
+
+
+@pytest.mark.slow
+def test_a_consistent_program_runs_in_one_process_and_another_takes_over(tmp_path: Path) -> None:
+    with small_broker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides=QUICK | {"moldau.consistent": "true"})
+        make_topic(address, "words", 4)
+        with running(connection) as first, running(connection) as second:
+            produce(address)
+
+            def has_settled() -> bool:
+                members = describe_group(first.worker.connection, "test", CLASSIC).members
+                is_divided = [len(member.assignment) for member in members] == [2, 2]
+                return is_divided and sorted(len(program.tasks) for program in (first, second)) == [0, 8]
+
+            wait_until(lambda: first.total + second.total == 100 and has_settled())
+            working, waiting = (first, second) if first.tasks else (second, first)
+            working.stopping.request()
+            produce(address)
+            wait_until(lambda: waiting.total == 200)
+        assert first.failures == second.failures == []
 
 
 @pytest.mark.slow
