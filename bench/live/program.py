@@ -16,7 +16,8 @@ from bench.live.case import CAPTURE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, SQL
 from moldau.streams import App, count, sum
 
 _SUMS = "count(*) AS n, sum(amount) AS amount"
-_JOINED = "orders JOIN customers ON customer_id = customers.id"
+# Both results share one join, as in the other engines.
+_PLACED = "CREATE VIEW placed AS SELECT region, amount FROM orders JOIN customers ON customer_id = customers.id"
 
 
 class Payment(msgspec.Struct):
@@ -41,8 +42,8 @@ def script(case: Case) -> str:
             "customers": "id TEXT PRIMARY KEY, region TEXT",
         }
         views = {
-            "by_region": f"SELECT region, {_SUMS} FROM {_JOINED} GROUP BY region",
-            "total": f"SELECT {_SUMS} FROM {_JOINED}",
+            "by_region": f"SELECT region, {_SUMS} FROM placed GROUP BY region",
+            "total": f"SELECT {_SUMS} FROM placed",
         }
     else:
         tables = {"payments": "account TEXT, amount BIGINT"}
@@ -55,6 +56,8 @@ def script(case: Case) -> str:
     statements = []
     for name, columns in tables.items():
         statements.append(f"CREATE TABLE {name} ({columns}) WITH (topic = '{case.topic(name)}'{changes})")
+    if case.job in (JOIN, CAPTURE):
+        statements.append(_PLACED)
     for name, query in views.items():
         statements.append(f"CREATE MATERIALIZED VIEW {name} WITH (topic = '{case.topic(name)}') AS {query}")
     return ";\n".join(statements)

@@ -9,48 +9,35 @@ exactly once, even if a process is killed.
 from __future__ import annotations
 
 import logging
-import sys
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
 from confluent_kafka import KafkaException, TopicPartition
 
-from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.consumer.bulk_reader import BulkReader, OffsetOutOfRange
 from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.columnar.records import (
-    RecordColumns,
-    columns,
-    columns_without_kernels,
-    merged_columns,
-    record_count,
-)
-from moldau.streams.columnar.value_decoders import KERNEL_RECORDS
 from moldau.streams.dsl.clock_filters import ClockFilterNode
-from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.engine.owners import Owners, runs
-from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.bypassed_topics import BypassedTopics
 from moldau.streams.runtime.cuts.barrier import CutBarrier, joined_sources
+from moldau.streams.runtime.feeder import TIGHT_RECORDS, RecordFeeder
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.read_times import ReadTimes
-from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker_context import WorkerContext
-from moldau.worker.tracing import HEADER
 
 logger = logging.getLogger("moldau.streams")
 
@@ -65,26 +52,14 @@ _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
 ONCE_IDLE_S = 1.0
 # How long a broker may hold a fetch. With --once the wait is short, because the run ends after an empty fetch.
 _FETCH_WAIT_MS, _ONCE_FETCH_WAIT_MS = 500, 10
-# Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
-_PIECE_RECORDS = 1 << 16
-# The size of a partition's fetch, and of a piece after decompression. Each piece costs some milliseconds, whatever its
-# size. The size of a topic's records is guessed at first.
-_FETCH_BYTES, _PIECE_BYTES, _GUESSED_BYTES = 8_000_000, 24 << 20, 1024
-# Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
-# slow.
-_TABLE_FETCH_BYTES, _TABLE_PIECE_BYTES = 4 << 20, 8 << 20
-_MERGED_RECORDS = 1 << 13  # The records of several partitions are fed as one piece up to this number.
-_TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
+# The size of a partition's fetch. Programs with tables feed smaller pieces.
+_FETCH_BYTES, _TABLE_FETCH_BYTES = 8_000_000, 4 << 20
+_CUT_FEED_S = 0.3  # how long a due commit waits for the records before a cut to be fed
+_REST_SHARE = 0.1  # With live input, at least this share of an interval passes between commits.
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
 # copies of its input until the commit.
 _SMALL_FETCH_BYTES = 1 << 20
-# A piece that runs user functions should take about this long. That is several times the duration of a commit.
-_PIECE_S = 0.3
-# The number of records per piece if user functions run. The upper limit is low, because a function may suddenly become
-# slow.
-_FIRST_PIECE, _LARGEST_PIECE = 1, 4096
-_SLOW_PIECE_S = 1.0  # If a piece took longer than this, it may have caused a transaction timeout.
 # After a commit at a cut, the next commit may come this share of an interval early. The session then falls into the
 # rhythm of capture's commits, instead of adding a wait of its own to each.
 _CUT_LEAD_SHARE = 0.25
@@ -124,7 +99,6 @@ class WorkerSession:
         )
         self._ends_itself = worker.once and worker.ends_itself
         has_tables = any(step.is_table for step in worker.plan.steps)
-        self._piece_bytes = _TABLE_PIECE_BYTES if has_tables else _PIECE_BYTES
         reader = partial(BulkReader, max_wait_ms=_ONCE_FETCH_WAIT_MS if self._ends_itself else _FETCH_WAIT_MS)
         self._reader = (
             reader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
@@ -133,15 +107,7 @@ class WorkerSession:
         )
         self._reader.stops_at_new_history = True  # the next session checks and restores the state again
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
-        self._parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
-        # The records of the first entry in `_parts` that the engine has not received yet.
-        self._rest: RecordColumns | None = None
-        self._piece: dict[str, int] = {}  # by topic: how many records to pass to the engine at once
-        self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
-        self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
-        self._has_functions = False
-        # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
-        self._records_before_kernels = KERNEL_RECORDS
+        self._feeder = RecordFeeder(worker, self.writer, self._commit_before_compiling)
         self._follows_clock = any(isinstance(step.what, ClockFilterNode) for step in worker.plan.steps)
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
@@ -165,6 +131,9 @@ class WorkerSession:
         self._read_times = ReadTimes(time.time_ns() // 1_000_000, once=self.once)
         self._external_topics = worker.plan.sources.keys() - worker.plan.outputs
         self.activity = WorkerActivity(time.monotonic())
+        # When the next commit is due: with records, at a cut, and without records.
+        self._due_s = self._cut_due_s = self._quiet_until_s = time.monotonic()
+        self._is_busy = False  # whether the last commit had work, or left some
         # The engine's counters at the last commit. Uncommitted records are excluded, because the next session counts
         # them again.
         self.fed: Counter[str] = Counter()
@@ -175,11 +144,11 @@ class WorkerSession:
         # How far each partition has been processed. Unlike `committed`, this also advances when a commit has nothing to
         # write.
         self._processed: dict[Partition, int] = {}
-        self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def inherit(self, earlier: WorkerSession) -> None:
         """Take over the previous session's counters, and its list of offsets at which processing was slow."""
-        self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
+        self.fed, self.dropped = earlier.fed, earlier.dropped
+        self._feeder.slow_until = earlier._feeder.slow_until
         self.written = self._written_before = earlier.written
 
     def is_past(self, place: Partition, offset: int) -> bool:
@@ -196,8 +165,7 @@ class WorkerSession:
 
         `committed` is called after each commit.
         """
-        self._engine = engine
-        self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
+        self._engine = self._feeder.engine = engine
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         self._input_end = InputEnd(self._worker.connection, engine)
@@ -209,41 +177,12 @@ class WorkerSession:
             self.writer.open(known_topic=next(iter(engine.plan.inputs), ""))
             self._global_tables.load(self._worker.stopping)
             self.group.subscribe(engine)
-            due = cut_due = quiet_until_s = time.monotonic()
-            is_busy = False
             while not self._worker.stopping.is_requested and not self._certificates.is_outdated():
                 self.group.poll()
                 self._global_tables.read()
-                if self._is_live() and (is_busy or self._fed):
-                    time.sleep(min(max(due - time.monotonic(), 0), _QUIET_READ_S))
-                rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
-                self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
-                is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
-                is_due = is_due and not self._is_feeding_live_input()
-                is_due = is_due or (self._ends_itself and self._is_drained() and not self._awaits_own_writes())
-                is_at_cut = not self._parts and self.cuts.wants_commit(is_early=time.monotonic() < cut_due)
-                if self.group.owns_partitions and (is_due or is_at_cut or engine.is_full or self._is_full()):
-                    began_s = self._fetched_s if self._fed and self._is_live() else time.monotonic()
-                    began_s = max(began_s, min(due, time.monotonic()))
-                    is_busy = self.commit() or not self._is_drained()
-                    is_busy = is_busy or (self.once and not self._has_read_own_writes())
-                    self.pause_backlogged()
-                    self.has_run = self.has_run or bool(self.committed) or not is_busy
-                    committed(self)
-                    self.writer.adopt_timeout()
-                    engine.memory.enforce()
-                    self._worker.snapshots.take(engine.states)
-                    due = self._next_commit_s(began_s)
-                    if is_at_cut and self._is_live():
-                        due = cut_due = self._fetched_s + (1 - _CUT_LEAD_SHARE) * self._commit_interval_s
-                    busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
-                    quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
-                    quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
-                    is_past_end = self.once and self._is_past_end()
-                    self.activity = WorkerActivity(busy_s, due, len(self.group.open), is_past_end)
-                    if self._ends_itself and (is_past_end or (not is_busy and self._has_finished(began_s - busy_s))):
-                        warn_of_held_windows(self._engine)
-                        self._worker.stopping.request()
+                self._read_when_due()
+                if self.group.owns_partitions and self._is_commit_due():
+                    self._commit_and_plan(committed)
             if self.group.owns_partitions:
                 self.commit()
             if self.once:
@@ -254,16 +193,76 @@ class WorkerSession:
         finally:
             self._end(clean=clean)
 
+    def _read_when_due(self) -> None:
+        """Read and feed records. Live input is left in the brokers until the next commit is due."""
+        if (self._is_busy or self._fed) and self._is_live():
+            time.sleep(min(max(self._due_s - time.monotonic(), 0), _QUIET_READ_S))
+        rest_s = 0.0 if self._fed or self.once else self._quiet_until_s - time.monotonic()
+        self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
+
+    def _is_commit_due(self) -> bool:
+        """Return whether the commit interval has passed, or whether waiting any longer would gain nothing."""
+        due_s = self._due_s if self._fed or self.once else max(self._due_s, self._quiet_until_s)
+        if time.monotonic() >= due_s and not self._is_feeding_live_input():
+            return True
+        if self._ends_itself and self._is_drained() and not self._awaits_own_writes():
+            return True
+        return self._is_at_cut() or self._can_continue_step() or self._engine.is_full or self._is_full()
+
+    def _is_at_cut(self) -> bool:
+        return not self._feeder.parts and self.cuts.wants_commit(is_early=time.monotonic() < self._cut_due_s)
+
+    def _can_continue_step(self) -> bool:
+        """Return whether sources are paused for a large step, and the step has all the input that it can take."""
+        engine, positions = self._engine, self._reader.positions
+        return (
+            bool(engine.outputs.paused)
+            and not self._feeder.parts
+            and all(
+                not engine.ready(*place) or (end is not None and positions.get(place, -1) >= end)
+                for place, end in engine.handover.unread.items()
+            )
+        )
+
+    def _commit_and_plan(self, committed: Callable[[WorkerSession], None]) -> None:
+        """Commit, do the work between transactions, and set the time of the next commit."""
+        was_at_cut, began_s = self._is_at_cut(), time.monotonic()
+        if self._fed and self._is_live():  # Count the interval from the fetch, so that feeding does not lengthen it.
+            began_s = max(self._fetched_s, min(self._due_s, began_s))
+        self._is_busy = self.commit() or not self._is_drained() or (self.once and not self._has_read_own_writes())
+        self.pause_backlogged()
+        self.has_run = self.has_run or bool(self.committed) or not self._is_busy
+        committed(self)
+        self.writer.adopt_timeout()
+        self._engine.memory.enforce()
+        self._worker.snapshots.take(self._engine.states)
+        self._due_s = self._next_commit_s(began_s)
+        if was_at_cut and self._is_live():
+            self._due_s = self._cut_due_s = self._fetched_s + (1 - _CUT_LEAD_SHARE) * self._commit_interval_s
+        self._note_activity(began_s)
+
+    def _note_activity(self, began_s: float) -> None:
+        """Slow down the commits of an idle worker, and end a run with `once` that has finished."""
+        due_s, is_busy = self._due_s, self._is_busy
+        busy_s = max(due_s, self.activity.busy_s) if is_busy else self.activity.busy_s
+        quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due_s - busy_s), _QUIET_COMMIT_S)
+        self._quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due_s)
+        is_past_end = self.once and self._is_past_end()
+        self.activity = WorkerActivity(busy_s, due_s, len(self.group.open), is_past_end)
+        if self._ends_itself and (is_past_end or (not is_busy and self._has_finished(began_s - busy_s))):
+            warn_of_held_windows(self._engine)
+            self._worker.stopping.request()
+
     def _is_live(self) -> bool:
         """Return whether the worker keeps up with its input. It then fetches only once for each commit."""
         return not self.once and self.group.owns_partitions and self._is_drained()
 
     def _is_feeding_live_input(self) -> bool:
         """Return whether a due commit should wait for the rest of a fetch, which would otherwise miss an interval."""
-        if self._parts and self.cuts.wants_commit(is_early=False):  # a commit before the cut would show nothing
-            return time.monotonic() < self._fetched_s + _PIECE_S
+        if self._feeder.parts and self.cuts.wants_commit(is_early=False):  # a commit before the cut would show nothing
+            return time.monotonic() < self._fetched_s + _CUT_FEED_S
         is_recent = time.monotonic() < self._fetched_s + self._commit_interval_s / 2
-        return bool(self._parts) and is_recent and self._has_fetched_all()
+        return bool(self._feeder.parts) and is_recent and self._has_fetched_all()
 
     def _has_fetched_all(self) -> bool:
         fetched = len(self.group.open) + len(self.cuts.cut_partitions) - len(self._bypassed.parked)
@@ -271,7 +270,7 @@ class WorkerSession:
 
     def _is_drained(self) -> bool:
         """Return whether all known records were fed to the engine, and the engine has no backlog."""
-        has_unfed = self._parts or self._barrier.positions or self.cuts.has_unread or not self._has_fetched_all()
+        has_unfed = self._feeder.parts or self._barrier.positions or self.cuts.has_unread or not self._has_fetched_all()
         return not (has_unfed or self._engine.has_more_work)
 
     def _awaits_own_writes(self) -> bool:
@@ -327,9 +326,9 @@ class WorkerSession:
         # to do.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
         # While the worker is lagging, wait a full interval, because throughput then matters more than latency.
-        if self._parts or not self._has_fetched_all():
+        if self._feeder.parts or not self._has_fetched_all():
             return time.monotonic() + interval_s
-        return max(began_s + interval_s, time.monotonic() + interval_s / 2)
+        return max(began_s + interval_s, time.monotonic() + interval_s * (0.5 if self.once else _REST_SHARE))
 
     def _has_read_own_writes(self) -> bool:
         """Return whether a fetch after the last commit reached the end of each internal partition being read.
@@ -345,7 +344,7 @@ class WorkerSession:
 
     def _is_full(self) -> bool:
         """Return whether to commit early because memory is tight. Uncommitted changes cannot spill to disk."""
-        return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
+        return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= TIGHT_RECORDS
 
     def _read(self, timeout_s: float = _READ_S) -> None:
         """Fetch records if none are pending, and pass the next slice of them to the engine.
@@ -362,14 +361,14 @@ class WorkerSession:
         if ready:
             self._reader.seek(ready)
             self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
-        if not self._parts:
+        if not self._feeder.parts:
             self._gate_sources()
             try:
                 read = self._reader.read if self.once else self._reader.read_current
                 parts = self._barrier.passed(read(timeout_s))
                 parts = self.cuts.passed(parts, self._waiting, time.time_ns() // 1_000_000)
                 self._fetched_s = time.monotonic()
-                self._parts.extend(piece for part in parts for piece in pieces(part, self._piece_records(part[:2])))
+                self._feeder.add(parts)
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 if gone.offset < first and key in self._engine.repartition_partitions():
@@ -386,8 +385,11 @@ class WorkerSession:
                     # offset.
                     self._engine.start_offsets[key] = 0
                 self._reader.seek({key: first})
-        if self._parts and self._check_history():
-            self._feed()
+        if self._feeder.parts and self._check_history():
+            topic = self._feeder.feed()
+            self._fed |= bool(topic)
+            if topic in self._external_topics:
+                self._read_times.input_ms = time.time_ns() // 1_000_000
         elif self.group.must_renew_offsets:
             self._check_history()  # check now, because committing would erase the signs of a restored backup
 
@@ -400,13 +402,6 @@ class WorkerSession:
         self._waiting |= self._bypassed.take_needed()
         if not self.writer.in_transaction:
             self._bypassed.look_up_ends(self._processed)
-
-    def _piece_records(self, place: Partition) -> int:
-        """Return how many records of a partition may be passed to the engine at once."""
-        if not self._engine.memory.is_tight:
-            return min(_PIECE_RECORDS, self._piece_bytes // self._record_bytes.get(place[0], _GUESSED_BYTES))
-        # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
-        return 1 if self._engine.is_repartitioned(place[0]) else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
         """Check for lost offset commits after an interrupted fetch.
@@ -428,87 +423,6 @@ class WorkerSession:
             self._checked_interruptions = self._reader.interruptions
         return True
 
-    def _feed(self) -> None:
-        """Feed the oldest fetched records to the engine, but only as many as user functions can process quickly."""
-        part, owners = self._parts[0], None
-        place, records, merged = part[:2], self._rest, [part]
-        if records is None:
-            merged = self._mergeable()
-            if self._records_before_kernels > 0:
-                self._records_before_kernels -= sum(map(record_count, merged))
-                if self._records_before_kernels <= 0 and self._commit_before_compiling():
-                    return
-            if self._worker.tracer is not None:
-                self.writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
-            if len(merged) > 1:
-                records, owners = merged_columns(merged, uses_kernels=self._records_before_kernels <= 0)
-            else:
-                records = self._rest = self._decode(part)
-        size = self._most_records(part)
-        piece = records.slice(0, size) if size < len(records) else records
-        if not self._admits(part.topic, {other.partition for other in merged}, piece):
-            return
-        self._fed = True
-        if size < len(records):
-            self._rest = records.slice(size, len(records))
-            self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
-        else:
-            self._rest = None
-            for _ in merged:
-                self._parts.popleft()
-        if len(piece):
-            self._process(part.topic, place[1] if owners is None else owners, piece, size)
-
-    def _most_records(self, part: FetchedPartition) -> int:
-        """Return how many records the user's functions may get at once."""
-        if not self._has_functions:
-            return sys.maxsize
-        # Records that were slow before are fed singly, because several at once could time out again.
-        return 1 if part.position <= self.slow_until.get(part[:2], -1) else self._piece.get(part.topic, _FIRST_PIECE)
-
-    def _mergeable(self) -> list[FetchedPartition]:
-        """Return the oldest fetched part, with the following parts of its topic if all of them fit into one piece."""
-        first, merged, count = self._parts[0], [], 0
-        most = min(_MERGED_RECORDS, self._piece_records(first[:2]), self._most_records(first))
-        for part in self._parts if first.topic in self._engine.plan.sources else ():
-            count += record_count(part)
-            if part.topic != first.topic or count > min(most, self._most_records(part)):
-                break
-            merged.append(part)
-        return merged or [first]
-
-    def _admits(self, topic: str, partitions: Iterable[int], piece: RecordColumns) -> bool:
-        """Return whether a piece can be fed now. It may have to wait for schemas, or for a commit."""
-        if not self._worker.registry.admits(self._engine.schema_ids(topic, partitions, piece)):
-            return False
-        if len(piece) >= BATCH_MIN and topic not in self._bulk_topics:
-            self._bulk_topics.add(topic)
-            return not self._commit_before_compiling()  # a topic's first large piece may need further kernels
-        return True
-
-    def _process(self, topic: str, owners: Owners, records: RecordColumns, most: int) -> None:
-        """Feed a piece to the engine, and derive the size of the next piece from the time that it took."""
-        self._engine.clock.now_ms = time.time_ns() // 1_000_000
-        if topic in self._external_topics:
-            self._read_times.input_ms = self._engine.clock.now_ms
-        began_s = time.monotonic()
-        with self._worker.timeout.working():
-            self._engine.feed(topic, owners, records)
-        took_s = max(time.monotonic() - began_s, 1e-6)
-        for partition, _, stop in runs(owners, len(records)) if took_s > _SLOW_PIECE_S else ():
-            last = int(records.offsets[stop - 1])
-            self.slow_until[topic, partition] = max(last, self.slow_until.get((topic, partition), -1))
-        self._piece[topic] = max(1, min(int(len(records) * _PIECE_S / took_s), 4 * most, _LARGEST_PIECE))
-
-    def _decode(self, part: FetchedPartition) -> RecordColumns:
-        """Decode fetched records into columns, and note their average size."""
-        if self._records_before_kernels > 0:
-            return columns_without_kernels(part)
-        records = columns(part)
-        spans = records.nullable_spans
-        self._record_bytes[part.topic] = 1 + (len(spans.data) // (len(records) + 1) if spans else 0)
-        return records
-
     def _commit_before_compiling(self) -> bool:
         """Commit the open transaction, which could time out while Numba compiles. Return whether there was one."""
         if was_open := self.writer.in_transaction:
@@ -522,7 +436,7 @@ class WorkerSession:
         now_ms = time.time_ns() // 1_000_000
         self._gate_sources()
         unfed = self._barrier.positions | self.cuts.positions
-        unfed |= {part[:2]: part.position for part in reversed(self._parts)}
+        unfed |= {part[:2]: part.position for part in reversed(self._feeder.parts)}
         reached = {**self._reader.positions, **unfed}
         for place in self.cuts.cut_partitions:
             reached.pop(place, None)
@@ -611,10 +525,7 @@ class WorkerSession:
         self.cuts.forget(gone)
         for place in gone:
             self._bypassed.parked.pop(place, None)
-        if self._parts and self._parts[0][:2] in gone:
-            self._rest = None
-            self._worker.registry.stop_waiting()
-        self._parts = deque(part for part in self._parts if part[:2] not in gone)
+        self._feeder.forget(gone)
 
     def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]:
         return self._reader.offsets(places, EARLIEST)

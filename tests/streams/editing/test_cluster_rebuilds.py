@@ -184,7 +184,8 @@ def test_the_advised_command_works_also_after_a_kill(cluster, tmp_path, monkeypa
     assert dict(cluster.output("cents")) == {"x": 200, "y": None, "z": 300}
 
 
-def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster, caplog) -> None:
+def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster, caplog, monkeypatch) -> None:
+    monkeypatch.setattr("moldau.streams.engine.handover.Handover.local", lambda *_: set())
     cluster.run(large(0))
     cluster.admin.delete_group("test")
     with pytest.raises(StateMismatch, match="group test has lost its offsets"):

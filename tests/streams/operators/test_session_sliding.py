@@ -24,6 +24,7 @@ from moldau.streams import (
 )
 from moldau.streams.aggregation.session_sliding import fragments, numbered_parts, timelines
 from tests.support.scale import seed_range
+from tests.support.separate_tasks import SeparateTasksDriver
 
 NOW = 1_700_000_000_000
 SEEDS = seed_range("dynamic_windows", test=2, prove=300)[1:]  # seed 0 has no idleness and no early results
@@ -194,7 +195,7 @@ def test_state_for_corrections_is_bounded(window, limit):
 
 @pytest.mark.slow
 def test_a_large_batch_travels_as_fragments_whose_records_are_all_counted():
-    driver = TestDriver(counting(session(ms(1000)), revise_bytes=0)[0])
+    driver = SeparateTasksDriver(counting(session(ms(1000)), revise_bytes=0)[0])
     for _ in range(2):
         for at in range(600):
             driver.put("bids", Bid(None if at == 7 else "a", at))

@@ -186,7 +186,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
         send_offsets(writer, positions, group)
 
     monkeypatch.setattr(TransactionalWriter, "send_offsets", observed)
-    monkeypatch.setattr(StreamEngine, "_has_backlog", lambda _, place: place[0] != "words")
+    monkeypatch.setattr(StreamEngine, "ready", lambda _, topic, _partition: topic == "words")
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)

@@ -30,8 +30,7 @@ from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
-from moldau.streams.runtime import session as sessions
-from moldau.streams.runtime import transactional_writer, worker, worker_context
+from moldau.streams.runtime import feeder, transactional_writer, worker, worker_context
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.formats.table_copy_format import parse_offset_marker
@@ -177,8 +176,8 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
 
     monkeypatch.setattr("confluent_kafka.Producer", Expiring)
     monkeypatch.setattr(StreamEngine, "feed", suddenly_slow)
-    monkeypatch.setattr(sessions, "_SLOW_PIECE_S", 0.05)
-    monkeypatch.setattr(sessions, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
+    monkeypatch.setattr(feeder, "_SLOW_PIECE_S", 0.05)
+    monkeypatch.setattr(feeder, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
     with small_broker(tmp_path) as broker:

@@ -12,7 +12,7 @@ import pytest
 from moldau.client.config import Connection
 from moldau.streams import App, count
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.runtime import session
+from moldau.streams.runtime import feeder, session
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.layered_frame import LayeredFrame
@@ -113,7 +113,8 @@ def test_a_program_with_a_tight_budget_commits_few_records_at_a_time_and_spills(
         commit(engine, now_ms)
 
     monkeypatch.setattr(StreamEngine, "commit", observed)
-    monkeypatch.setattr(session, "_TIGHT_RECORDS", 8)
+    monkeypatch.setattr(session, "TIGHT_RECORDS", 8)
+    monkeypatch.setattr(feeder, "TIGHT_RECORDS", 8)
     caplog.set_level("INFO", "moldau.streams")
     app = App("test")
     app.stream("words", value=str, partitioned_by_key=True).group_by_key().aggregate("counts", n=count())
