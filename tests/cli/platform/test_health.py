@@ -199,3 +199,9 @@ def test_a_last_error_is_shown_with_its_time_if_it_has_one(time_ms, when):
     node = PipelineNode(NodeKind.SINK, "db", errors=(PipelineError("it broke", time_ms),))
     row = asdict(_with_node(PartSummary("connectors.db", "running"), node))
     assert list(_lines({"parts": [row]}))[-2:] == ["Last errors:", f"  connectors.db{when}: it broke"]
+
+
+def test_the_status_shows_the_guarantee_of_a_program() -> None:
+    node = PipelineNode(NodeKind.PROGRAM, "bank", guarantee="eventual", guarantee_reasons=("several processes",))
+    row = asdict(_with_node(PartSummary("streams.bank", "running"), node))
+    assert list(_lines({"parts": [row]}))[-3:] == ["Consistency:", "  streams.bank: eventual", "    several processes"]

@@ -103,6 +103,17 @@ def test_a_connector_and_a_table_that_appear_later_are_gated_from_their_first_re
     assert session.barrier.obstacles == {"a": "", "b": ""}
 
 
+def test_full_partitions_are_paused_and_resumed_without_loss(connection, session, monkeypatch):
+    for limit in "_PARTITION_BYTES_MAX", "_UPCOMING_MAX":
+        monkeypatch.setattr(follower, limit, 1)
+    for topics in "ab", "aa", "bb", "ab":
+        commit(connection, *topics)
+    session.until(lambda: ("a", 0) not in session.reader.positions)
+    session.until(lambda: 8 in session.states)
+    assert session.states <= {0, 2, 4, 6, 8}
+    assert session.reader.positions.keys() == {("a", 0), ("b", 0), (CUTS, 0)}
+
+
 def test_a_stall_is_reported_and_ends_at_the_timeout(connection, session):
     commit(connection, "a", is_whole=False)
     session.until(lambda: session.count)
