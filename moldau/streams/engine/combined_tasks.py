@@ -19,6 +19,7 @@ from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.operators.combinations import Combination
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Sender
+from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.routed_store import RoutedStore
 
@@ -87,13 +88,16 @@ class CombinedTasks(OperatorServices):
 
 
 def _take(pending: deque[InputRows], most: int) -> list[InputRows]:
-    """Remove and return up to `most` rows from the front of a queue."""
+    """Remove and return about `most` rows from the front of a queue. The two rows of an update stay together."""
     taken = []
-    while pending and most:
+    while pending and most > 0:
         rows = pending.popleft()
-        if rows.frame.height > most:
-            pending.appendleft(rows.part(slice(most, None)))
-            rows = rows.part(slice(most))
+        size = min(most, rows.frame.height)
+        while size < rows.frame.height and not whole_updates(rows.frame[size - 1 : size]):
+            size += 1
+        if size < rows.frame.height:
+            pending.appendleft(rows.part(slice(size, None)))
+            rows = rows.part(slice(size))
         taken.append(rows)
         most -= rows.frame.height
     return taken

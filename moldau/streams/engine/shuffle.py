@@ -32,6 +32,7 @@ from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import InputPlan
 from moldau.streams.dsl.processors import ProcessNode
@@ -269,6 +270,8 @@ def _tells_senders_apart(node: TopologyNode) -> bool:
     """Return whether an operator needs to know the partition that has sent each row."""
     if isinstance(node, StoredAggregationNode):
         return node.becomes_final
+    if isinstance(node, MergeNode):  # It has a queue for each sender, and a retraction must follow its row.
+        return True
     return not isinstance(node, _IGNORE_SENDERS) and combination_of(node) is None
 
 

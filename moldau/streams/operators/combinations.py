@@ -13,6 +13,7 @@ from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode
+from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.sinks import OutputKeysNode
@@ -57,6 +58,8 @@ def combination_of(node: TopologyNode) -> Combination | None:
             becomes_final=False, aggregation=AggregationNode(group=Grouping(window=None, ttl_ms=None))
         ):
             return Combination(_group_key, has_event_time=True)
+        case MergeNode(is_ordered=False):
+            return Combination(lambda _: None, has_event_time=True, works_in_pieces=True)
         case OverNode(is_timed=False):
             result_key = _same if node.limit == ("row_number", 1) else _without_rank
             return Combination(_sorted_row_key, result_key, has_event_time=True, works_in_pieces=True)

@@ -6,7 +6,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from moldau.streams import App, count, max, sum
+from moldau.streams import App, col, count, max, sum
 from moldau.streams.engine.stages import operator_stage
 from moldau.streams.operators.latest_rows import LatestRows
 from moldau.streams.testing import TestDriver
@@ -28,6 +28,8 @@ def shop(*, with_all_operators=False):
     placed.group_by("region").aggregate("regions", cents=sum("cents"), most=max("cents")).to("regions")
     if with_all_operators:
         orders.filter(lambda order: order.cents > 2).group_by("cents").aggregate("prices", n=count()).to("prices")
+        both = orders.merge(orders.filter(col("cents") > 4), ordered=False)
+        both.group_by("cents").aggregate("twice", n=count())
         orders.with_key("customer").to("by-customer")
         orders.select("cents").materialize("amounts").to("amounts")
     return app
