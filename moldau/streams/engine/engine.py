@@ -12,31 +12,25 @@ stages in the order of the plan, and each hands its rows to the next in memory. 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 from graphlib import TopologicalSorter
 from itertools import chain, repeat
 
-from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_partition import TablePartition
-from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan, source_topics, task_topic
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import SourceNode, Step
-from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
+from moldau.streams.dsl.topology import Step
+from moldau.streams.engine.context import EngineContext
+from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
-from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.join_tables import JoinTables, table_shape
-from moldau.streams.engine.missing_fields import MissingFields
+from moldau.streams.engine.join_tables import table_shape
 from moldau.streams.engine.operator_task import OperatorTask
-from moldau.streams.engine.outputs.consistent_outputs import ConsistentOutputs
 from moldau.streams.engine.outputs.held_rows import without_held_rows
 from moldau.streams.engine.owners import Owners
-from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.retractions import SENT_SHAPE, SentStore
-from moldau.streams.engine.sources.lookup_rows import TableContext
 from moldau.streams.engine.stages.builder import StageBuilder
 from moldau.streams.engine.stages.operator_stage import OperatorStage
 from moldau.streams.engine.stages.source_stage import SourceStage
@@ -45,7 +39,6 @@ from moldau.streams.engine.stream_time import (
     FUTURE,
     ClockMode,
     EngineClock,
-    StreamTime,
     TimeProgress,
     combined_progress,
 )
@@ -60,7 +53,7 @@ _TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this 
 _TIMER_INTERVAL_MS = 500  # While other stages have input, a stage without input checks its timers this often.
 
 
-class StreamEngine:
+class StreamEngine(EngineContext):
     """Runs all tasks of one process.
 
     `partitions` has the partition count of each topic. The caller keeps `clock` current.
@@ -76,30 +69,14 @@ class StreamEngine:
         formats: TopicFormats | None = None,
         memory: MemoryBudget | None = None,
     ) -> None:
-        self.memory = memory or MemoryBudget()
-        self.formats = formats or TopicFormats(plan)
-        self.clock = clock or EngineClock()
-        self.topic_ids = topic_ids or {}
-        self.plan = plan
-        self.write = write
-        self.write_many: BulkWriter | None = None  # set by the worker
-        self.dropped: Counter[str] = Counter()
-        self.recent_drops = RecentDrops()
-        self.missing_fields = MissingFields()
-        self.origins: OriginMarker | None = None  # adds origin headers to dead letters; set by the worker
+        super().__init__(plan, partitions, write, clock, topic_ids, formats, memory)
         self.fed: Counter[str] = Counter()  # the number of processed records, by topic
-        self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
-        self.partitions = partitions
-        self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them
         # The times up to which each task has written all its results. They were committed together with the task's
         # offset.
         self.stored_frontiers: dict[Partition, Frontiers] = {}
-        self.handover = Handover(write, self.memory.limit_bytes, self.clock.size_limit)
-        self.outputs = ConsistentOutputs(plan)
         # The caller lists here the source topics that were fed only a part of a database transaction.
         self.incomplete_topics: set[str] = set()
         self.moved: set[Partition] = set()  # the tasks whose times or frontiers have changed; the caller empties it
-        self.admitted: Callable[[Step, ColumnBatch], ColumnBatch | None] | None = None  # see `StepRunner.replay`
         self._builder = StageBuilder(self)
         self._stages: dict[str, Stage] = {}  # by topic, each after the stages that send to it
         self._sources: dict[str, SourceStage] = {}
@@ -185,10 +162,6 @@ class StreamEngine:
         """Return whether a topic is one of the program's repartition topics."""
         return topic in self._repartition_topics
 
-    def is_replayed(self, topic: str) -> bool:
-        """Return whether a topic is read from its beginning at each start, ignoring its committed offset."""
-        return topic in self.join_tables.joins
-
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
         """Start the task of a partition, and restore its state from `logs`.
 
@@ -263,14 +236,6 @@ class StreamEngine:
             if isinstance(plan, TablePlan):
                 self._builder.tables[plan.what.name].close(partition)
 
-    def runs(self, step: Step) -> bool:  # noqa: ARG002
-        """Return whether a step processes records. A rebuild runs only some steps."""
-        return True
-
-    def new_time(self, source: SourceNode, stored: str) -> StreamTime:
-        """Create the stream time of a source partition."""
-        return StreamTime(source, self.clock, stored)
-
     # Input.
 
     def ready(self, topic: str, partition: int) -> bool:
@@ -334,7 +299,7 @@ class StreamEngine:
         for topic, stage in self._stages.items():
             if stage.is_due or runs_all or (stage.has_timers and clock.checks_timers):
                 self._run(topic, stage, now_ms)
-        self._commit_outputs()
+        self._commit_outputs(now_ms)
         self.handover.used_bytes = 0
         self._has_input = False
         self.join_tables.commit()
@@ -361,13 +326,13 @@ class StreamEngine:
             self.moved.update(zip(repeat(topic), flow.moved))
             flow.moved.clear()
 
-    def _commit_outputs(self) -> None:
+    def _commit_outputs(self, now_ms: int) -> None:
         """Write or hold the table outputs, and pause the sources of unfinished steps."""
         if self.is_alone and not self.clock.is_replay:
             unfinished = {topic for topic, _ in chain(self._backlogged, self.handover.unread)}
-            self.outputs.commit(unfinished, self.incomplete_topics)
+            self.outputs.commit(unfinished, self.incomplete_topics, now_ms)
         else:
-            self.outputs.commit(set(), set())
+            self.outputs.commit(set(), set(), now_ms)
         if self.outputs.paused:
             self._backlogged.update(place for place in self._open if place[0] in self.outputs.paused)
 
@@ -466,11 +431,6 @@ class StreamEngine:
 
     def _frontier_key(self, root: Step) -> str:
         return frontier_key(self.plan.stored_name(flow_name(root)))
-
-    def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
-        """Count a dropped record, and keep its position as an example."""
-        self.dropped[reason] += 1
-        self.recent_drops.add(reason, record, self.clock.now_ms)
 
 
 def _topic_ranks(plan: ExecutionPlan) -> dict[str, int]:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import numpy as np
 import polars as pl
@@ -47,13 +47,29 @@ from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, Timestamps
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.operator import TOPIC
-
-if TYPE_CHECKING:
-    from moldau.streams.engine.stages.aggregation_stage import AggregationStage
-
-    Target = AggregateRepartitioner | AggregationStage | JoinRepartitioner | StreamTableJoin | ShuffleWriter
+from moldau.streams.state.changelog import Changelog
 
 logger = logging.getLogger("moldau.streams")
+
+
+class LocalTable(Protocol):
+    """An aggregation that needs no repartitioning, and so runs in the tasks of its input."""
+
+    aggregator: Aggregator
+
+    @property
+    def needs_every_commit(self) -> bool: ...
+
+    def backlogged(self) -> set[int]: ...
+
+    def restore(self, partition: int, time: int, logs: Mapping[str, Changelog]) -> object: ...
+
+    def add(self, parts: pl.DataFrame, owners: Owners) -> None: ...
+
+    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None: ...
+
+
+Target = AggregateRepartitioner | LocalTable | JoinRepartitioner | StreamTableJoin | ShuffleWriter
 
 
 class Subtopology:
@@ -74,7 +90,7 @@ class Subtopology:
         # By partition: the time up to which the first step's results had been written at the last commit.
         self.frontiers: dict[int, Frontier] = {}
         self.moved: set[int] = set()  # the partitions whose frontier has changed; the engine empties this set
-        self.tables: list[AggregationStage] = []  # the aggregations that need no repartitioning
+        self.tables: list[LocalTable] = []
         self.shuffles: list[ShuffleWriter] = []
         self._progress: dict[int, TimeProgress] = {}  # the progress from which each frontier was computed
         self._newest: dict[int, int] = {}  # the highest stream time in the first step's output; empty for sources

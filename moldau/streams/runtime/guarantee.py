@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from moldau.client.pipeline.reports import Consistency, Guarantee
 
 _NAMES_MAX = 5
+_LONG_STEP_MS = 2000
 _SHARED = "several processes share the partitions; with moldau.consistent=true, one process does the work"
 
 
@@ -35,6 +36,17 @@ def consistency(
         return Consistency(Guarantee.TRANSACTIONS, exceptions)
     reasons = [f"{_listed(topics)}: {why or Guarantee.TRANSACTIONS}" for why, topics in by_obstacle.items()]
     return Consistency(Guarantee.OFFSETS, reasons + exceptions)
+
+
+def long_steps(waiting_since_ms: Mapping[str, int], now_ms: int) -> list[str]:
+    """Return a message if views have waited for a while, given when the step of each source topic began."""
+    topics = sorted(topic for topic, since_ms in waiting_since_ms.items() if now_ms - since_ms >= _LONG_STEP_MS)
+    if not topics:
+        return []
+    seconds = (now_ms - min(waiting_since_ms.values())) // 1000
+    return [
+        f"{_listed(topics)}: a large change has been in progress for {seconds} s; views show it when it is complete"
+    ]
 
 
 def _listed(topics: list[str]) -> str:

@@ -30,13 +30,14 @@ class ConsistentOutputs:
         self.limit_bytes = STEP_OUTPUT_BYTES  # the most held output that one commit writes for a group
         self.paused: set[str] = set()  # the source topics of the unfinished steps
         self.problem = ""  # says which tables are being written in several commits
+        self.waiting_since_ms: dict[str, int] = {}  # by source topic: when its unfinished step began
         self._sources = set(plan.sources)
         self._groups = {table: group for group in self.plan.groups for table in group.tables}
 
     def is_consistent(self, table: Step) -> bool:
         return table in self._groups
 
-    def commit(self, unfinished: set[str], incomplete: set[str]) -> None:
+    def commit(self, unfinished: set[str], incomplete: set[str], now_ms: int) -> None:
         """Write or hold the output of this commit.
 
         `unfinished` has the topics whose stages have work left. `incomplete` has the source topics that must be read
@@ -56,6 +57,7 @@ class ConsistentOutputs:
                 unfinished = unfinished | topics
         groups = [group for group in self.plan.groups if group.topics & unfinished] if unfinished else []
         self.paused = {topic for group in groups for topic in group.topics & self._sources}
+        self.waiting_since_ms = {topic: self.waiting_since_ms.get(topic, now_ms) for topic in self.paused | incomplete}
         self._report(oversized)
 
     def _commit_group(self, outputs: Sequence[TableOutput], *, is_complete: bool) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from functools import partial
-from typing import TYPE_CHECKING
 
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.partitioner import partition_of
@@ -16,6 +15,7 @@ from moldau.streams.dsl.plan import JoinPlan, OperatorPlan, TablePlan, task_topi
 from moldau.streams.dsl.topology import TOTAL, Step
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.changelog_writer import ChangelogWriter
+from moldau.streams.engine.context import EngineContext
 from moldau.streams.engine.error_handling import ErrorPolicy
 from moldau.streams.engine.join_tables import TableCopier
 from moldau.streams.engine.joins import StreamTableJoin
@@ -34,9 +34,6 @@ from moldau.streams.engine.stages.source_stage import SourceStage
 from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.subtopology import Subtopology
 
-if TYPE_CHECKING:
-    from moldau.streams.engine.engine import StreamEngine
-
 _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
     CapturedRowsNode: ChangeShuffleWriter,
     RecentResultsNode: RecentShuffleWriter,
@@ -46,7 +43,7 @@ _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
 class StageBuilder:
     """Creates the stages of an engine on demand, and lists their parts."""
 
-    def __init__(self, engine: StreamEngine) -> None:
+    def __init__(self, engine: EngineContext) -> None:
         self.flows: defaultdict[str, list[Subtopology]] = defaultdict(list)  # by the topic whose tasks run them
         self.tables: dict[str, AggregationStage] = {}  # by name
         self.sent: dict[str, SentResults] = {}  # by changelog

@@ -1,11 +1,14 @@
 """The output of an unfinished step is held durably, and only its net changes are written."""
 
+from datetime import timedelta
+
 import msgspec
 import pytest
 
 from moldau.streams import App, count
 from moldau.streams.dsl.consistency import ConsistencyPlan
 from moldau.streams.errors import Unwritable
+from moldau.streams.runtime.guarantee import long_steps
 from moldau.streams.testing import TestDriver
 
 
@@ -54,6 +57,16 @@ def test_held_rows_survive_a_snapshot_and_a_restart_and_are_written_once():
         driver.restart()
         driver.run()
     assert [(row.key, row.headers) for row in driver.read("balances")] == [(b"ann", [("by", b"atm")]), (b"bob", ())]
+
+
+def test_the_status_says_how_long_views_have_waited():
+    driver = TestDriver(bank())
+    driver._engine.incomplete_topics = {"accounts"}
+    driver.advance(timedelta(seconds=7))
+    (message,) = long_steps(driver._engine.outputs.waiting_since_ms, driver.now_ms)
+    assert message.startswith("accounts: a large change has been in progress for 7 s")
+    finish(driver)
+    assert not driver._engine.outputs.waiting_since_ms
 
 
 def test_the_stored_format_of_a_held_row():
