@@ -56,6 +56,7 @@ class ConsistencyPlan:
 
     def __init__(self, plan: ExecutionPlan) -> None:
         self.groups: list[OutputGroup] = []
+        self.sources: dict[Step, set[str]] = {}  # the source topics of each table in a group
         self.eventual: dict[str, str] = {}
         self._topics = {stage.step: task_topic(stage) for stage in plan.stages}
         self._joining = plan.joining_topics.difference(plan.sources)
@@ -78,7 +79,8 @@ class ConsistencyPlan:
                 self.eventual[output.what.topic] = (obstacle or stateful[0]).label
             return
         group = OutputGroup({stateful[0]}, {self._topics[step] for step in stateful})
-        group.topics.update(step.what.topic for step in before if isinstance(step.what, SourceNode))
+        self.sources[stateful[0]] = {step.what.topic for step in before if isinstance(step.what, SourceNode)}
+        group.topics |= self.sources[stateful[0]]
         for other in [other for other in self.groups if other.topics & group.topics]:
             self.groups.remove(other)
             group.tables |= other.tables

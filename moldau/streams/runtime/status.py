@@ -50,6 +50,7 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph, topics_of
+from moldau.streams.runtime.cuts.barrier import NO_CUTS
 from moldau.streams.runtime.guarantee import consistency, long_steps
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.queries.column_origins import table_origins
@@ -142,6 +143,9 @@ class ProgramStatus:
         if engine is None or session is None or not (session.group.is_running and session.group.open):
             return None
         obstacles = session.cuts.obstacles | session.ungated
+        for topic, roots in engine.plan.sources.items():
+            if obstacles.get(topic) == NO_CUTS and not any(engine.plan.stream_of(root).changes for root in roots):
+                obstacles[topic] = "not read as database changes"
         reported = consistency(engine.consistent_topics, obstacles, engine.eventual_outputs, is_alone=engine.is_alone)
         waiting = long_steps(engine.outputs.waiting_since_ms, engine.clock.now_ms)
         return reported and structs.replace(reported, reasons=reported.reasons + waiting)

@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
-from moldau.streams.columnar import kernels
-from moldau.streams.columnar.records import RecordColumns, _compiled, columns_without_kernels
+from moldau.streams.columnar.records import RecordColumns, columns, columns_without_kernels, merged_columns
 
 OCTETS = st.none() | st.binary(max_size=200)
 RECORDS = st.lists(
@@ -54,7 +53,7 @@ def test_compiled_and_plain_decoding_give_the_same_records(
     batches: list[list[Record]], position: int, codec: str
 ) -> None:
     fetched = part(batches, position, codec)
-    compiled = _compiled(fetched, kernels)
+    compiled = columns(fetched)
     assert content(compiled) == content(columns_without_kernels(fetched))
     if compiled.lines is not None:
         assert bytes(compiled.lines).split(b"\n") == [*compiled.values, b""]
@@ -63,15 +62,15 @@ def test_compiled_and_plain_decoding_give_the_same_records(
 def test_a_slice_keeps_its_values_as_lines() -> None:
     fetched = part([[Record(0, number, b"k", b"v" * number) for number in range(6)]])
     for start, stop in ((0, 2), (2, 5), (3, 9), (5, 5)):
-        piece = _compiled(fetched, kernels).slice(1, 6).slice(start, stop)
+        piece = columns(fetched).slice(1, 6).slice(start, stop)
         assert content(piece) == content(columns_without_kernels(fetched).slice(1, 6).slice(start, stop))
         assert bytes(piece.lines).split(b"\n") == [*piece.values, b""]
 
 
 def test_values_without_line_feeds_are_lines() -> None:
-    assert _compiled(part([[Record(0, 0, None, b"a"), Record(0, 0, b"k", b"")]]), kernels).lines is not None
-    assert _compiled(part([[Record(0, 0, None, b"a\nb")]]), kernels).lines is None
-    assert _compiled(part([[Record(0, 0, None, None)]]), kernels).lines is None
+    assert columns(part([[Record(0, 0, None, b"a"), Record(0, 0, b"k", b"")]])).lines is not None
+    assert columns(part([[Record(0, 0, None, b"a\nb")]])).lines is None
+    assert columns(part([[Record(0, 0, None, None)]])).lines is None
 
 
 def test_broken_records_are_refused() -> None:
@@ -87,11 +86,11 @@ def test_broken_records_are_refused() -> None:
             expected = content(columns_without_kernels(changed))
         except CorruptData:
             try:
-                assert len(_compiled(changed, kernels)) <= 9
+                assert len(columns(changed)) <= 9
             except CorruptData:
                 refused += 1
         else:
-            assert content(_compiled(changed, kernels)) == expected
+            assert content(columns(changed)) == expected
     assert refused > 20
 
 
@@ -104,8 +103,8 @@ def test_lz4_batches_of_several_blocks_stay_intact_while_later_fetches_are_decod
         )
         for fill in range(3)
     ]
-    _compiled(fetches[0], kernels)  # its buffer is free again
-    pieces = [_compiled(each, kernels).slice(1, 4) for each in fetches]
+    columns(fetches[0])  # its buffer is free again
+    pieces = [columns(each).slice(1, 4) for each in fetches]
     assert list(map(content, pieces)) == [content(columns_without_kernels(each).slice(1, 4)) for each in fetches]
 
 
@@ -114,7 +113,7 @@ def test_a_truncated_lz4_block_is_corrupt() -> None:
     data = bytearray(whole.batches[0].data())
     data[61 + 7] -= 1  # the size of the first block
     with pytest.raises(CorruptData):
-        _compiled(whole._replace(batches=[RecordBatch(data)]), kernels)
+        columns(whole._replace(batches=[RecordBatch(data)]))
 
 
 def test_a_tombstone_without_a_count_of_headers_is_corrupt() -> None:
@@ -123,4 +122,12 @@ def test_a_tombstone_without_a_count_of_headers_is_corrupt() -> None:
     data[11] -= 1  # the size of the batch
     data[61] -= 2  # that of the record, as a varint
     with pytest.raises(CorruptData):
-        _compiled(whole._replace(batches=[RecordBatch(data)]), kernels)
+        columns(whole._replace(batches=[RecordBatch(data)]))
+
+
+@pytest.mark.parametrize("uses_kernels", [False, True])
+def test_merged_partitions_keep_their_records_from_their_own_positions(uses_kernels: bool) -> None:
+    whole = part([[Record(at, 0, None, b"%d" % at) for at in range(3)]])
+    later = whole._replace(partition=7, position=list(whole.records())[2].offset)
+    records, partitions = merged_columns([later, whole._replace(partition=3)], uses_kernels=uses_kernels)
+    assert (records.values, partitions.tolist()) == ([b"2", b"0", b"1", b"2"], [7, 3, 3, 3])

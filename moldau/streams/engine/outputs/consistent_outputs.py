@@ -45,12 +45,16 @@ class ConsistentOutputs:
         """
         busy: defaultdict[OutputGroup | None, list[TableOutput]] = defaultdict(list)
         for table, output in self.tables.items():
-            if output.has_work:
+            if not output.has_work:
+                continue
+            if not incomplete.isdisjoint(self.plan.sources.get(table, ())):
+                self._commit_group([output], is_complete=False)
+            else:
                 busy[self._groups.get(table)].append(output)
         oversized = []
         for group, outputs in busy.items():
             topics = set() if group is None else group.topics
-            is_complete = topics.isdisjoint(unfinished) and topics.isdisjoint(incomplete)
+            is_complete = topics.isdisjoint(unfinished)
             self._commit_group(outputs, is_complete=is_complete)
             if is_complete and (names := [output.table.label for output in outputs if output.held]):
                 oversized += names

@@ -5,6 +5,8 @@ The records share the table's changelog, so they need no topic of their own:
     Key                                       Value
     0xC1 + a row's key in a `KeyedStore`      a `HeldRow` in msgpack
 
+If several rows can share an output key, all their records are kept, each under a running number (`time_key`).
+
 No other changelog key starts with 0xC1. Snapshots do not include these records, so none is taken while any exist.
 
 An output gets a new *epoch* in the program's manifest when a rebuild rewrites it, or an edit removes it. Its records
@@ -20,7 +22,7 @@ import msgspec
 
 from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.state.changelog import Changelog, Pair
-from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
 from moldau.streams.state.memory_budget import MemoryBudget
 
 PREFIX = b"\xc1"
@@ -83,6 +85,11 @@ class HeldRows:
         data = msgspec.msgpack.encode(row) if row.records else None
         self.size_bytes += _size(data) - _size(self.store.get(key))
         self.store.put_or_delete(key, data)
+
+    def append(self, row: HeldRow) -> None:
+        """Store a row after all others."""
+        last = next((key_time(key) for key, _ in self.store.range(b"", reverse=True)), 0)
+        self.put(time_key(last + 1), row)
 
     def take(self) -> Iterator[tuple[HeldRow, int]]:
         """Remove and yield the rows one by one, each with its size."""

@@ -60,17 +60,18 @@ class TableOutput:
         # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
         views = (step for _, step in steps([table]) if isinstance(step.what, DirectViewNode))
         self._compared = next((view for view in views if view.label == table.label), table)
-        self._has_old_rows = not isinstance(self._compared.what, AggregationNode | OutputKeysNode)
+        self._has_old_rows = not isinstance(self._compared.what, AggregationNode)
+        self._shares_keys = isinstance(table.what, OutputKeysNode)
         # Equal rows give equal records, unless a function or a row's metadata has a part in them.
         self._compares_values = not calls_functions(self._compared) and not stored_metadata(table)
 
     @property
     def has_work(self) -> bool:
-        return bool(self._changes or self.held)
+        return bool(self._changes or self._writes or self.held)
 
     def changed(self, step: Step, batch: ColumnBatch, owners: Owners) -> None:
         """Note changes that the table or its direct view has emitted, before later steps run on them."""
-        if step is self._compared:
+        if step is self._compared and not self._shares_keys:
             self._changes.append((batch, owners))
 
     def add(self, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
@@ -148,19 +149,20 @@ class TableOutput:
         self,
         rows: Mapping[_RowId, HeldRow],
         owner: int,
-        row_key: bytes | None,
+        row_key: bytes,
         topic: str,
         key: bytes | None,
         value: bytes | None,
         timestamp: int | None,
-        partition: int,
+        _partition: int,
         headers: Headers | None,
     ) -> None:
-        """Put a finished record into its held row. A record without a key replaces nothing, and is written at once."""
-        if row_key is None:
-            self._policy.write(topic, key, value, timestamp, partition, headers)
+        """Hold a finished record. It replaces its row's earlier record, unless several rows can have its key."""
+        record = HeldRecord(key, value, timestamp, headers)
+        if self._shares_keys:
+            self._stored(owner).append(HeldRow(None, {topic: record}))
         else:
-            rows[owner, row_key].records[topic] = HeldRecord(key, value, timestamp, headers)
+            rows[owner, row_key].records[topic] = record
 
     def _write_held(self, partition: int, topic: str, record: HeldRecord) -> None:
         """Write a held record. If the topic rejects it, report that, and delete the row's outdated value."""

@@ -27,7 +27,7 @@ _LOOKUP_INTERVAL_MS = 30_000
 _LOOKUP_RETRY_MS = 1000
 _LOOKUP_TIMEOUT_S = 5.0
 _STALL_REPORT_MS = 10_000  # a shorter stall is normal, for example while a connector restarts
-_NO_CUTS = f"no readable topic {CUT_TOPIC_PREFIX}* has cuts from a capture connector"
+NO_CUTS = f"no cuts are visible; with Moldau's capture, the program needs read on topic {CUT_TOPIC_PREFIX}PREFIX.NAME"
 
 
 class CutBarrier:
@@ -194,7 +194,7 @@ class CutBarrier:
 
     def _find_obstacles(self, found: list[CutTopic]) -> dict[str, str]:
         """Return, for each source topic, why it has no usable cuts, or "" if it has."""
-        obstacles = dict.fromkeys(self._topics, _NO_CUTS)
+        obstacles = dict.fromkeys(self._topics, NO_CUTS)
         for topic in found:
             offset, why = self._abandoned.get(topic.name, (0, ""))
             obstacles |= dict.fromkeys(topic.sources, why if topic.newest.offset < offset else "")

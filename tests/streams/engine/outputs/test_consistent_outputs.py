@@ -69,6 +69,31 @@ def test_the_status_says_how_long_views_have_waited():
     assert not driver._engine.outputs.waiting_since_ms
 
 
+def test_rows_that_share_an_output_key_are_all_written_in_order():
+    app = App("bank")
+    app.table("accounts", value=Account).with_key(lambda _: "same").to("balances")
+    driver = TestDriver(app)
+    for cents in range(3):
+        driver.restart()
+        driver._engine.incomplete_topics = {"accounts"}
+        driver.send("accounts", Account(cents), key=str(cents))
+    assert not written(driver)
+    finish(driver)
+    assert written(driver) == [(b"same", 0), (b"same", 1), (b"same", 2)]
+
+
+def test_a_table_continues_while_a_topic_that_it_is_joined_with_is_incomplete():
+    app = App("bank")
+    rates = app.table("rates", value=Account)
+    rates.to("current-rates")
+    app.table("accounts", value=Account).join(rates, prefix="rate_").to("balances")
+    driver = TestDriver(app)
+    driver._engine.incomplete_topics = {"accounts"}
+    for topic in "accounts", "rates":
+        driver.send(topic, Account(1), key="euro")
+    assert (written(driver), written(driver, "current-rates")) == ([], [(b"euro", 1)])
+
+
 def test_the_stored_format_of_a_held_row():
     driver = TestDriver(bank())
     stored = b'\x92\xc4\x00\x81\xa8balances\x94\xc4\x03ann\xc4\x0b{"cents":7}\x05\xc0'

@@ -145,7 +145,7 @@ def test_cuts_of_two_connectors_or_of_a_deleted_topic_are_not_followed(connectio
     commit(connection, "b", cut_topic=None)
     session.until(lambda: 3 in session.states)
     assert f"{CUTS} and {CUTS}2" in session.barrier.obstacles["a"]
-    assert "no readable topic" in session.barrier.obstacles["b"]
+    assert "needs read on topic __moldau-cuts." in session.barrier.obstacles["b"]
 
 
 def test_a_cut_topic_that_may_not_be_read_is_ignored(tmp_path):
