@@ -16,7 +16,7 @@ Address = tuple[str, int]
 # A Moldau stream program announces its anchor, the input topic by which it divides its work. It puts "+anchor=TOPIC@"
 # into its client id.
 ANCHOR_MARK = "+anchor="
-SOLE_MARK = "*"  # follows the topic if the owner of its first partition does all the work
+SOLE_MARK = "*"  # follows the topic, with a partition whose owner does all the work
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 # The client id prefix of Connect workers. They never read their assigned partitions, so they have no lag.
 CONNECT_WORKER = "moldau-connect-worker-"
@@ -132,12 +132,13 @@ class MemberDescription:
         The group of a stream program with several inputs assigns only one topic, the anchor. A member reads the same
         partition numbers of the other inputs.
         """
-        return self._announced.removesuffix(SOLE_MARK)
+        return self._announced.partition(SOLE_MARK)[0]
 
     @property
-    def has_sole_worker(self) -> bool:
-        """Whether the member runs a stream program in which the owner of the anchor's partition 0 reads everything."""
-        return self._announced.endswith(SOLE_MARK)
+    def sole_partition(self) -> int | None:
+        """The anchor's partition whose owner reads everything, or None if the members share the work."""
+        number = self._announced.partition(SOLE_MARK)[2]
+        return int(number) if number.isdecimal() and len(number) < 10 else None
 
     @property
     def _announced(self) -> str:
@@ -154,7 +155,10 @@ class MemberDescription:
 
         A stream program is assigned only one of its input topics, and reads the same partition numbers of the others.
         """
-        return (self.anchor or topic, 0 if self.has_sole_worker else partition) in self.assignment
+        return (
+            self.anchor or topic,
+            partition if self.sole_partition is None else self.sole_partition,
+        ) in self.assignment
 
 
 class ShareCounts(NamedTuple):
@@ -223,6 +227,7 @@ class GroupDescription:
         readers = [member for member in self.members if not member.client_id.startswith(CONNECT_WORKER)]
         assigned = {key: member for member in readers for key in member.assignment}
         anchored = {partition: member for member in self.members if member.anchor for _, partition in member.assignment}
-        if 0 in anchored and anchored[0].has_sole_worker:
-            return dict.fromkeys([*known, *assigned], anchored[0])
+        for partition, member in anchored.items():
+            if partition == member.sole_partition:
+                return dict.fromkeys([*known, *assigned], member)
         return {key: anchored[key[1]] for key in known if key[1] in anchored} | assigned if anchored else assigned

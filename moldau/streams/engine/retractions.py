@@ -138,7 +138,7 @@ class SentResults:
         """Apply `RowResults.exchange` to the store of each row's partition."""
         if isinstance(owners, int):
             return self.stores[owners].results.exchange(ids, results, times)
-        removed = {}
+        removed: dict[int, bytes] = {}
         for partition, indexes in _indexes_by_partition(owners).items():
             changes = _picked(ids, indexes), _picked(results, indexes), _picked(times, indexes)
             removed |= {indexes[at]: old for at, old in self.stores[partition].results.exchange(*changes).items()}

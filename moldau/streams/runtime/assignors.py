@@ -11,7 +11,8 @@ in its client id. A new member waits while any other member has a different anch
 
     client.id  moldau+anchor=orders@10.0.0.5:8084
 
-With `moldau.consistent=true`, the owner of the anchor's partition 0 runs all tasks. A `*` then follows the anchor.
+With `moldau.consistent=true`, the owner of the anchor's last partition runs all tasks, because the sticky assignor
+moves the lowest partitions to a new member. The client id then names that partition, as in `orders*11`.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class TaskAssignor:
         self.anchor = (
             max(inputs, key=inputs.__getitem__) if self.is_cooperative and (len(inputs) > 1 or has_sole_worker) else ""
         )
-        self.has_sole_worker = has_sole_worker
+        self.sole_partition = inputs[self.anchor] - 1 if has_sole_worker else None
         self._inputs = inputs
 
     @property
@@ -58,14 +59,15 @@ class TaskAssignor:
         return [self.anchor] if self.anchor else list(self._inputs)
 
     def client_id(self, given: str) -> str:
-        return f"{given}{ANCHOR_MARK}{self.anchor}{SOLE_MARK * self.has_sole_worker}" if self.anchor else given
+        sole = "" if self.sole_partition is None else f"{SOLE_MARK}{self.sole_partition}"
+        return f"{given}{ANCHOR_MARK}{self.anchor}{sole}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
         """Return the tasks that the owner of these assigned partitions must run."""
         if not self.anchor:
             return list(assigned)
-        if self.has_sole_worker:
-            numbers = range(self._inputs[self.anchor]) if (self.anchor, 0) in assigned else ()
+        if self.sole_partition is not None:
+            numbers = range(self._inputs[self.anchor]) if (self.anchor, self.sole_partition) in assigned else ()
             assigned = [(self.anchor, number) for number in numbers]
         return [
             (topic, partition)
@@ -81,11 +83,11 @@ class TaskAssignor:
         Two such members could run the same task. Each new member checks the members that are already in the group.
         """
         for member in members:
-            if member.has_sole_worker != self.has_sole_worker:
+            if member.sole_partition != self.sole_partition:
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"the process at {member.host} runs {'with' if member.has_sole_worker else 'without'} "
-                    "moldau.consistent=true, unlike this process: waiting until all such processes have stopped",
+                    f"the process at {member.host} has another value of moldau.consistent, or knows another number of "
+                    "partitions: waiting until all such processes have stopped",
                 )
             if (other := member.anchor) != self.anchor:
                 theirs, ours = (f"the partitions of {topic or 'each topic'}" for topic in (other, self.anchor))

@@ -307,6 +307,9 @@ class GroupMembership:
             self._runner.pause_backlogged()
         elif self.open:
             self.owns_partitions = True
+        # A spare restores all tasks before it starts, because working with only some would make its views inconsistent.
+        if not self.open or self._assignor.sole_partition is not None:
+            self.owns_partitions = False
         self._check_keyed_topics()
         self.confirm_state()
         self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S

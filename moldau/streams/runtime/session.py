@@ -55,6 +55,7 @@ _FETCH_WAIT_MS, _ONCE_FETCH_WAIT_MS = 500, 10
 # The size of a partition's fetch. Programs with tables feed smaller pieces.
 _FETCH_BYTES, _TABLE_FETCH_BYTES = 8_000_000, 4 << 20
 _CUT_FEED_S = 0.3  # how long a due commit waits for the records before a cut to be fed
+_LAGGING_COMMIT_S = 2.5  # the longest commit that a lagging worker aims at
 _REST_SHARE = 0.1  # With live input, at least this share of an interval passes between commits.
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
@@ -133,6 +134,7 @@ class WorkerSession:
         self.activity = WorkerActivity(time.monotonic())
         # When the next commit is due: with records, at a cut, and without records.
         self._due_s = self._cut_due_s = self._quiet_until_s = time.monotonic()
+        self._feeding_s = self._commit_interval_s  # how long a lagging worker feeds records before it commits
         self._is_busy = False  # whether the last commit had work, or left some
         # The engine's counters at the last commit. Uncommitted records are excluded, because the next session counts
         # them again.
@@ -187,7 +189,7 @@ class WorkerSession:
                 self.commit()
             if self.once:
                 self._warn_of_open_transactions()
-                for topic in sorted(engine.incomplete_topics):
+                for topic in sorted(engine.incomplete_topics & engine.outputs.held_sources()):
                     logger.warning("%s ends inside a database transaction, which a later run applies to views", topic)
             clean = True
         finally:
@@ -325,9 +327,12 @@ class WorkerSession:
         # With `once`, commit often so that the run ends sooner. The run ends only after commits that had nothing
         # to do.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
-        # While the worker is lagging, wait a full interval, because throughput then matters more than latency.
+        # While the worker is lagging, throughput matters more than latency. Operators work during the commit, with a
+        # fixed cost for each partition. So after a long commit, collect more input, unless commits would get too long.
         if self._feeder.parts or not self._has_fetched_all():
-            return time.monotonic() + interval_s
+            took_s = max(time.monotonic() - began_s, 1e-6)
+            self._feeding_s = max(interval_s, min(took_s, self._feeding_s * _LAGGING_COMMIT_S / took_s, 5 * interval_s))
+            return time.monotonic() + self._feeding_s
         return max(began_s + interval_s, time.monotonic() + interval_s * (0.5 if self.once else _REST_SHARE))
 
     def _has_read_own_writes(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import Producer
@@ -127,24 +128,32 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
 
 
 @pytest.mark.slow
-def test_a_consistent_program_runs_in_one_process_and_another_takes_over(tmp_path: Path) -> None:
+def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "", overrides=QUICK | {"moldau.consistent": "true"})
         make_topic(address, "words", 4)
-        with running(connection) as first, running(connection) as second:
+        with running(connection) as first, ExitStack() as stack:
             produce(address)
+            wait_until(lambda: first.total == 100)
+            second = stack.enter_context(running(connection))
 
             def has_settled() -> bool:
                 members = describe_group(first.worker.connection, "test", CLASSIC).members
                 is_divided = [len(member.assignment) for member in members] == [2, 2]
-                return is_divided and sorted(len(program.tasks) for program in (first, second)) == [0, 8]
+                return is_divided and second.worker.session.group.is_running
 
-            wait_until(lambda: first.total + second.total == 100 and has_settled())
-            working, waiting = (first, second) if first.tasks else (second, first)
-            working.stopping.request()
+            wait_until(has_settled)
+            assert (len(first.tasks), len(second.tasks)) == (8, 0)
+            early_work = Mock()
+            monkeypatch.setattr(second.worker.session, "work_for_an_interval", early_work)
+            monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
+            first.stopping.request()
             produce(address)
-            wait_until(lambda: waiting.total == 200)
+            wait_until(lambda: second.total == 200)
+        early_work.assert_not_called()
         assert first.failures == second.failures == []
 
 

@@ -37,6 +37,11 @@ class ConsistentOutputs:
     def is_consistent(self, table: Step) -> bool:
         return table in self._groups
 
+    def held_sources(self) -> set[str]:
+        """Return the source topics of the tables that have held rows."""
+        holding = (table for table, output in self.tables.items() if output.held)
+        return {topic for table in holding for topic in self.plan.sources.get(table, ())}
+
     def commit(self, unfinished: set[str], incomplete: set[str], now_ms: int) -> None:
         """Write or hold the output of this commit.
 
