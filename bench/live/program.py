@@ -16,7 +16,7 @@ from bench.live.case import CAPTURE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, SQL
 from moldau.streams import App, count, sum
 
 _SUMS = "count(*) AS n, sum(amount) AS amount"
-# Both results share one join, as in the other engines.
+# A plain view is built at each use, so SQL joins twice. The other programs join once.
 _PLACED = "CREATE VIEW placed AS SELECT region, amount FROM orders JOIN customers ON customer_id = customers.id"
 
 
