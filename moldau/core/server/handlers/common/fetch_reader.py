@@ -252,14 +252,9 @@ class FetchReader:
             )
         elif isolated:
             upto = stable
-        answer = PartitionData(
-            partition.index,
-            high_watermark=high_watermark,
-            last_stable_offset=stable,
-            log_start_offset=log.earliest_offset,
-            aborted_transactions=[] if isolated else None,
-            records=b"",
-        )
+        answer = PartitionData(partition.index, 0, high_watermark, stable, log.earliest_offset)  # keywords are slow
+        answer.aborted_transactions = [] if isolated else None
+        answer.records = b""
         if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
             # This log has lost its oldest records. Report the start offset from before the loss, or the follower would
             # delete its own copies of them.
@@ -498,19 +493,24 @@ class DelayedFetch(Pending[FetchResponse]):
         self._loop = loop
         self._needs_min_bytes = reading.bytes_min > 1
         self._moved: dict[LocalReplica, None] = {}
-        self._look: asyncio.TimerHandle | None = None
+        self._look: asyncio.Handle | None = None
         for partition in reading.partitions:
             partition.waiters_of(reading.follower)[self] = None
         self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
 
     def advanced(self, partition: LocalReplica) -> None:
-        """React to a change in a partition's readable range: respond now, or schedule a size check."""
+        """React to a change in a partition's readable range: respond, or schedule a size check."""
         if self.done:
             return
         if not self._needs_min_bytes:
             part = self._reading.partitions[partition]
-            if part.fetch_offset < self._reading.readable(partition) or ends_wait(partition, part):
+            if ends_wait(partition, part):
                 self._answer()
+            elif self._look is None and part.fetch_offset < self._reading.readable(partition):
+                if len(self._reading.partitions) > 1:  # the same write or sync may be about to advance the others
+                    self._look = self._loop.call_soon(self._answer)
+                else:
+                    self._answer()
             return
         self._moved[partition] = None
         if self._look is None:

@@ -244,7 +244,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
         self._gathering = self._joined = False
         self._sizes: dict[SessionPartition, int] = {}
         self._moved: dict[SessionPartition, None] = {}
-        self._look: asyncio.TimerHandle | None = None
+        self._look: asyncio.Handle | None = None
         for part, answer in looked.answers:
             if part.partition is not None:
                 part.watch()
@@ -264,7 +264,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             elif asked.fetch_offset >= self._readable(partition):
                 part.watch()
             elif self._session.follower < 0:
-                self.answer()
+                self._answer_consumer()
             elif self._gathering:
                 self._joined = True
             else:
@@ -280,6 +280,13 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
         self._moved[part] = None
         if self._look is None:
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
+
+    def _answer_consumer(self) -> None:
+        """Respond once the current write or sync has advanced all partitions of the session."""
+        if len(self._session.partitions) == 1:
+            self.answer()
+        elif self._look is None:
+            self._look = self._loop.call_soon(self.answer)
 
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
         """Respond to a follower once no more records wait to be written, or after `turns` loop iterations.

@@ -21,6 +21,7 @@ from moldau.core.protocol.messages.fetch import (
     ForgottenTopic,
     ReplicaState,
 )
+from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.server.handlers.common.fetch_reader import FetchReader
 from moldau.core.server.handlers.common.incremental_fetch import ALONE_MAX, ALONE_TRIES
 from tests.core.server.handlers.conftest import Held
@@ -676,3 +677,16 @@ def test_a_waiting_session_is_told_when_the_broker_loses_leadership(
     waiting, later = (seen(answer).parts for answer in answers)
     assert waiting[0][1] in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
     assert later[0][1] in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+def test_a_waiting_fetch_gets_all_partitions_of_one_sync(held: Held, *, in_session: bool) -> None:
+    topic = new_topic(held.wire, 3)
+    if in_session:
+        sent = Reader(held.wire, topic, 0, 0, 0).send(max_wait_ms=LONG_MS)
+    else:
+        sent = held.wire.send(fetch_request(topic, *map(fetch_partition, range(3)), max_wait_ms=LONG_MS), VERSION)
+    data = TopicProduceData(topic.name, topic.id, [PartitionProduceData(index, SMALL) for index in range(3)])
+    held.wire.send(ProduceRequest(acks=0, topic_data=[data]), VERSION)
+    parts = seen(held.wire.receive(sent, FetchResponse, VERSION)).parts
+    assert parts == [(index, 0, 1, len(SMALL)) for index in range(3)]
