@@ -201,14 +201,27 @@ class TransactionCoordinator:
 
     def is_open(self, name: str, caller: ProducerIdAndEpoch, *partitions: TopicPartition) -> bool:
         """Return whether the partitions are in the caller's ongoing transaction, and so have no marker yet."""
+        transaction = self._ongoing(name, caller)
+        return transaction is not None and transaction.partitions.issuperset(partitions)
+
+    def verified_partitions(self, name: str, caller: ProducerIdAndEpoch) -> frozenset[TopicPartition]:
+        """Return the partitions that `verify` would confirm without waiting.
+
+        There are none while the shard has uncommitted records, because these may be what added the partitions.
+        """
+        log = self._logs.get(self.partition_for(name))
+        transaction = self._ongoing(name, caller)
+        if transaction is None or log is None or log.committed_offset < log.end_offset:
+            return frozenset()
+        return transaction.partitions
+
+    def _ongoing(self, name: str, caller: ProducerIdAndEpoch) -> TransactionMetadata | None:
+        """Return the caller's ongoing transaction with its uncommitted changes, or None."""
         shard = self._runtime.look(self.partition_for(name))
         transaction = None if shard is None else shard.transactions.get(name)
-        return (
-            transaction is not None
-            and transaction.state is TransactionState.ONGOING
-            and caller == (transaction.producer_id, transaction.epoch)
-            and transaction.partitions.issuperset(partitions)
-        )
+        if transaction is None or transaction.state is not TransactionState.ONGOING:
+            return None
+        return transaction if caller == (transaction.producer_id, transaction.epoch) else None
 
     def describe(self, name: str) -> CoordinatorReply[TransactionMetadata]:
         """Return the metadata of a transactional id, or TRANSACTIONAL_ID_NOT_FOUND."""

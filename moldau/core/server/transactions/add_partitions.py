@@ -78,6 +78,10 @@ class AddPartitionsToTxnManager:
         """
         return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, *partitions)
 
+    def verified_partitions(self, name: str, caller: ProducerIdAndEpoch) -> frozenset[TopicPartition]:
+        """Return the partitions that `verify` would confirm without waiting. A remote coordinator has none."""
+        return self.own.verified_partitions(name, caller) if self._remote_coordinator(name) is None else frozenset()
+
     def _remote_coordinator(self, name: str) -> int | None:
         """Return the id of the other broker that coordinates a transactional id.
 

@@ -91,13 +91,14 @@ class TransactionalAppend:
     single request to the coordinator. Afterwards, each batch gets its own request.
     """
 
-    __slots__ = ("_admissions", "_gathered", "_name", "_version", "gathering")
+    __slots__ = ("_admissions", "_gathered", "_name", "_verified", "_version", "gathering")
 
     def __init__(self, admissions: PartitionVerifier, name: str, version: int) -> None:
         self._admissions = admissions
         self._name = name
         self._version = version
         self._gathered: dict[ProducerIdAndEpoch, list[_HeldBatch]] = {}
+        self._verified: dict[tuple[int, int], frozenset[TopicPartition]] = {}  # by producer id and epoch
         self.gathering = True
 
     def append(self, partition: Partition, records: Any, then: AppendCallback) -> AppendOutcome | None:
@@ -112,18 +113,30 @@ class TransactionalAppend:
         header = HEADER.unpack_from(records)
         if not header[ATTRIBUTES] & TRANSACTIONAL:
             return log.append(records, partition.leader_epoch)
-        caller = ProducerIdAndEpoch(header[PRODUCER_ID], header[PRODUCER_EPOCH])
-        known = partition.log.producers.transactions.get(caller.producer_id)
-        is_open = known is not None and known.first_offset >= 0 and known.epoch == caller.epoch
-        passes = is_open or (self._version < ADDS_SINCE and not self._admissions.verifies())
-        if passes and not self._admissions.is_held(partition, caller.producer_id):
+        producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
+        known = partition.log.producers.transactions.get(producer_id)
+        is_open = known is not None and known.first_offset >= 0 and known.epoch == epoch
+        passes = is_open or (self._version < ADDS_SINCE and self._is_verified(partition, (producer_id, epoch)))
+        if passes and not self._admissions.is_held(partition, producer_id):
             return log.append(records, partition.leader_epoch, transactional=True)
-        self._admissions.hold(partition, caller.producer_id)
+        self._admissions.hold(partition, producer_id)
+        caller = ProducerIdAndEpoch(producer_id, epoch)
         kept = records if isinstance(records, bytes) else bytes(records)
         self._gathered.setdefault(caller, []).append(_HeldBatch(partition, kept, then, known))
         if not self.gathering:
             self.ask()
         return None
+
+    def _is_verified(self, partition: Partition, producer: tuple[int, int]) -> bool:
+        """Return whether the partition is already known to be in the transaction, or verification is turned off."""
+        if self.gathering:  # after the request's handler has returned, the transaction may end at any time
+            verified = self._verified.get(producer)
+            if verified is None:
+                verified = self._admissions.coordinator.verified_partitions(self._name, ProducerIdAndEpoch(*producer))
+                self._verified[producer] = verified
+            if (partition.topic, partition.index) in verified:
+                return True
+        return not self._admissions.verifies()
 
     def ask(self) -> None:
         """Ask the coordinator to verify or add the partitions of the batches that are waiting for it."""

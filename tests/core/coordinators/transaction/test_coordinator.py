@@ -212,3 +212,20 @@ def test_rejected_appends_do_not_reload_the_shard() -> None:
     assert rig.coordinator._runtime.loaded() == [shard]
     assert value(rig.coordinator.describe("pay")).state.shown == "Empty"
     assert value(rig.coordinator.add("pay", me, frozenset({P}), TV2)) is ErrorCode.NONE
+
+
+def test_partitions_are_verified_only_in_a_committed_ongoing_transaction() -> None:
+    rig = Transactions(commits_by_itself=False, holds_markers=True)
+    coordinator = rig.coordinator
+    initialized = coordinator.init("pay", NOBODY, 1000)
+    rig.log.commit()
+    me = value(initialized)
+    coordinator.add("pay", me, frozenset({P}), 1)
+    assert not coordinator.verified_partitions("pay", me)
+    rig.log.commit()
+    assert coordinator.verified_partitions("pay", me) == {P}
+    assert not coordinator.verified_partitions("pay", me._replace(epoch=1))
+    assert not coordinator.verified_partitions("other", me)
+    coordinator.end("pay", me, commit=True, version=1)
+    rig.log.commit()
+    assert not coordinator.verified_partitions("pay", me)

@@ -8,6 +8,7 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.coordinators.transaction.state_machine import TV1, ProducerIdAndEpoch
 from moldau.core.protocol.batch import TRANSACTIONAL
 from moldau.core.protocol.messages.produce import (
     PartitionProduceData,
@@ -19,7 +20,7 @@ from moldau.core.replication.append.rejected_batches import RejectedBatches
 from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions.partition_verification import PartitionVerifier, TransactionalAppend
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.coordinators.transaction_coordinator import Transactions
+from tests.support.coordinators.transaction_coordinator import Transactions, value
 from tests.support.log.log_batches import Sender, make_batch
 from tests.support.log.log_rig import LogRig
 from tests.support.wire.connection import Wire
@@ -88,6 +89,9 @@ class Willing:
     def add(self, *_: object) -> ErrorCode:
         return ErrorCode.NONE
 
+    def verified_partitions(self, *_: object) -> frozenset[tuple[str, int]]:
+        return frozenset()
+
     def is_open(self, *_: object) -> bool:
         return True
 
@@ -146,3 +150,18 @@ def test_a_refusal_is_remembered_where_the_log_knows_the_producer() -> None:
     cause = partition.refused.cause(third, partition.log.producers)
     assert cause is not None
     assert cause.code is ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+def test_a_verified_batch_is_not_held_but_a_late_one_is_verified_again() -> None:
+    coordinator = Transactions().coordinator
+    early, late = (Partition(LogRig().log(), 0, internal=False) for _ in range(2))
+    me = value(coordinator.init("pay", ProducerIdAndEpoch(), 1000))
+    coordinator.add("pay", me, frozenset((partition.topic, partition.index) for partition in (early, late)), TV1)
+    admission = TransactionalAppend(PartitionVerifier(coordinator, lambda: True), "pay", 11)
+    batch = make_batch(sender=Sender(me.producer_id, me.epoch, 0), attributes=TRANSACTIONAL)
+    assert admission.append(early, batch, lambda *_: None) == 0
+    admission.ask()
+    coordinator.end("pay", me, commit=False, version=TV1)
+    outcomes: list[Any] = []
+    assert admission.append(late, batch, lambda outcome, _: outcomes.append(outcome)) is None
+    assert outcomes == [Refusal(ErrorCode.TRANSACTION_ABORTABLE)]
