@@ -11,7 +11,7 @@ from contextlib import suppress
 from enum import IntEnum
 from typing import NamedTuple
 
-from moldau.core.base.errors import CorruptData
+from moldau.core.base.errors import CorruptData, InvariantBroken
 from moldau.core.base.options import KIB
 from moldau.core.coordinators.shard import CoordinatorRecord
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, LENGTH, MAGIC_BYTE, RECORD_COUNT, BatchHeader
@@ -22,14 +22,14 @@ from moldau.core.protocol.batch import (
     HEADER_SIZE,
     LENGTH_FROM,
     MAGIC,
+    NO_PRODUCER,
     TRANSACTIONAL,
     ProducerSequence,
-    Record,
     RecordBatch,
-    build_batch,
+    pack_batch,
 )
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
-from moldau.core.protocol.primitives import read_uvarint, uvarint_tail
+from moldau.core.protocol.primitives import read_uvarint, uvarint_tail, zigzag
 
 NOT_PLAIN = CODEC_MASK | TRANSACTIONAL | CONTROL
 
@@ -59,8 +59,21 @@ class CoordinatorBatch(NamedTuple):
 
 def build(records: list[CoordinatorRecord], wall_ms: int, producer: ProducerSequence | None = None) -> bytes:
     """Build one uncompressed batch, transactional if `producer` is given. The log assigns its offsets."""
-    numbered = [Record(delta, wall_ms, key, value) for delta, (key, value) in enumerate(records)]
-    return build_batch(numbered) if producer is None else build_batch(numbered, producer=producer, transactional=True)
+    if not records:
+        raise InvariantBroken("a batch needs at least one record")
+    parts: list[bytes] = []
+    for delta, (key, value) in enumerate(records):
+        value_size = zigzag(-1 if value is None else len(value))
+        # The zeros are the attributes, the timestamp delta and the header count.
+        body = b"".join((b"\0\0", zigzag(delta), zigzag(len(key)), key, value_size, value or b"", b"\0"))
+        parts += zigzag(len(body)), body
+    return pack_batch(
+        b"".join(parts),
+        count=len(records),
+        timestamp=wall_ms,
+        producer=producer or NO_PRODUCER,
+        transactional=producer is not None,
+    )
 
 
 def read_plain(data: bytes) -> list[RecordKeyValue] | None:

@@ -109,3 +109,12 @@ def test_some_batches_are_replayed_as_a_whole() -> None:
         assert list(batches.split_batches([data])) == [data]
     first, rest = batches.split_batches([broken])
     assert (batches.read_plain(first), batches.read_plain(rest)) == ([(b"k", bytes(20_000))], None)
+
+
+@given(RECORDS)
+def test_the_quick_builder_equals_the_full_builder(contents: list[batches.RecordKeyValue]) -> None:
+    pairs = [CoordinatorRecord(*pair) for pair in contents]
+    records = [Record(offset, 123, key, value) for offset, (key, value) in enumerate(contents)]
+    producer = ProducerSequence(7, 1, -1)
+    assert batches.build(pairs, 123) == build_batch(records)
+    assert batches.build(pairs, 123, producer) == build_batch(records, producer=producer, transactional=True)

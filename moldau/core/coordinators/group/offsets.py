@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
@@ -35,7 +36,8 @@ class _OffsetSlot(NamedTuple):
     partition: TopicPartitionKey
 
 
-class _PendingOffset(NamedTuple):
+@dataclass(slots=True)
+class _PendingOffset:
     """A pending transactional offset: its sequence number, its value, and whether a later commit supersedes it."""
 
     number: int
@@ -78,8 +80,9 @@ class OffsetStore:
         """Store a group's committed offset in memory, in its encoded form."""
         offsets = self._groups.setdefault(key.group_id, {})
         partition = (key.topic, key.partition)
+        if partition not in offsets:
+            self._places[offset_key(key)] = _OffsetSlot(offsets, partition)
         offsets[partition] = value
-        self._places[offset_key(key)] = _OffsetSlot(offsets, partition)
 
     def remove(self, key: OffsetKey) -> None:
         """Delete an offset, including pending transactional ones."""
@@ -105,7 +108,8 @@ class OffsetStore:
         if not commits:
             return {}
         for key, pending in held.items():
-            self._supersede(key, pending.number)
+            if key.group_id in self._pending:
+                self._supersede(key, pending.number)
         return {key: pending.value for key, pending in held.items() if not pending.superseded}
 
     def _holders(self, key: OffsetKey) -> dict[int, _PendingOffset]:
@@ -115,8 +119,9 @@ class OffsetStore:
     def _take_held(self, producer_id: int, key: OffsetKey) -> _PendingOffset:
         """Remove and return a producer's pending offset for a key."""
         of_group = self._pending[key.group_id]
-        held = of_group[key].pop(producer_id)
-        if not of_group[key]:
+        holders = of_group[key]
+        held = holders.pop(producer_id)
+        if not holders:
             del of_group[key]
             if not of_group:
                 del self._pending[key.group_id]
@@ -124,10 +129,9 @@ class OffsetStore:
 
     def _supersede(self, key: OffsetKey, number: int) -> None:
         """Mark a key's pending offsets as superseded if their sequence number is below `number`."""
-        holders = self._holders(key)
-        for producer_id, held in holders.items():
+        for held in self._holders(key).values():
             if held.number < number:
-                holders[producer_id] = held._replace(superseded=True)
+                held.superseded = True
 
     def _supersede_all(self, key: bytes) -> None:
         """Mark all pending offsets of an encoded key as superseded by a later commit."""

@@ -70,7 +70,7 @@ def group_tombstone(group_id: str) -> CoordinatorRecord:
 
 
 def offset_key(key: OffsetKey) -> bytes:
-    message = OffsetCommitKey(group=key.group_id, topic=key.topic, partition=key.partition)
+    message = OffsetCommitKey(*key)
     return _OFFSET_KEY_PREFIX + codec.encoder(OffsetCommitKey, 0)(message)
 
 

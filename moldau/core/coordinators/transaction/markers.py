@@ -132,7 +132,7 @@ class TxnMarkerSender:
         if error is ErrorCode.INVALID_PRODUCER_EPOCH:
             log.warning("%s-%d rejected the transaction marker of %s: the marker's producer epoch is old", *where, name)
         # Retry after any other error, unless the topic was deleted and so needs no marker.
-        elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        elif error and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             end.failed.append(where)
             return
         end.unwritten.discard(where)

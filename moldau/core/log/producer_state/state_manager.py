@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import google_crc32c
@@ -74,7 +75,8 @@ class ProducerTxnState(NamedTuple):
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
 
-class EndTxnMarker(NamedTuple):
+@dataclass(slots=True)
+class EndTxnMarker:
     """A commit or abort marker, without its type."""
 
     offset: int

@@ -55,27 +55,15 @@ def validate_and_apply(
     `segment_for` returns the segment for a marker of a given size. `tail` is the CRC-covered part of the batch.
     """
     _, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
-    if attributes & CONTROL:
-        segment = segment_for(CRC_FROM + len(tail))
-        return _admit_marker(producers, segment, (producer_id, epoch), offset, timestamp, tail)
-    decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
-    return decide(producer_id, epoch, sequence, delta, offset, timestamp)
-
-
-def _admit_marker(
-    producers: ProducerStateManager,
-    segment: LogSegment,
-    producer: tuple[int, int],
-    offset: int,
-    timestamp: int,
-    tail: Buffer,
-) -> Refusal | None:
-    """Validate and record a transaction marker, and index it if it is an abort. Return a Refusal or None."""
+    if not attributes & CONTROL:
+        decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
+        return decide(producer_id, epoch, sequence, delta, offset, timestamp)
+    segment = segment_for(CRC_FROM + len(tail))
     kind, coordinator_epoch = _read_marker(bytes(tail[HEADER_SIZE - CRC_FROM :]))
-    first = producers.admit_marker(*producer, EndTxnMarker(offset, timestamp, coordinator_epoch))
+    first = producers.admit_marker(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
     if isinstance(first, Refusal):
         return first
-    _index_abort(producers, segment, (producer[0], first, offset), kind)
+    _index_abort(producers, segment, (producer_id, first, offset), kind)
     return None
 
 

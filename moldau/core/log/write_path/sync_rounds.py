@@ -18,7 +18,6 @@ import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor, InlineExecutor, do_nothing
@@ -50,12 +49,9 @@ LINGER_MS = 1
 INLINE = InlineExecutor()
 
 
-class _SyncTarget(NamedTuple):
-    log: PartitionLog
-    offset: int
-    place: LogPosition
-    generation: int
-    epochs_version: int
+# A log with its written offset and position, its fencing generation and the version of its leader epochs. This is a
+# plain tuple, because every round builds one for each log.
+_SyncTarget = tuple[PartitionLog, int, LogPosition, int, int]
 
 
 @dataclass(slots=True)
@@ -154,7 +150,7 @@ class SyncRounds:
         self._wanted = later
         self._running_bytes, self._new_bytes = self._new_bytes, 0
         self.running = [
-            _SyncTarget(log, log.written_offset, log.written_at, log.fencing.generation, log.leader_epochs.version)
+            (log, log.written_offset, log.written_at, log.fencing.generation, log.leader_epochs.version)
             for log in wanted
         ]
         self._started_ms = self._clock.monotonic_ms()
@@ -171,7 +167,7 @@ class SyncRounds:
         others = self.others
         if others is None or others.running is None:
             return {}
-        return {covered.log: None for covered in others.running if covered.log in self._wanted}
+        return {log: None for log, _, _, _, _ in others.running if log in self._wanted}
 
     def _should_linger(self) -> bool:
         """Return whether to delay the next disk sync, and schedule another check if so.

@@ -116,9 +116,8 @@ class TxnMarkerWriter:
             return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if partition.log.config.mirror:
             return completed(ErrorCode.NONE)  # only the markers from the mirror's source end transactions in this log
-        known = partition.log.producers.transactions.get(marker.producer_id)
-        is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
-        if marker.version >= TV2 and is_late:
+        known = partition.log.producers.transactions.get(marker.producer_id) if marker.version >= TV2 else None
+        if known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX:
             # With KIP-890, a marker has a higher epoch than its transaction, unless the epoch is at its maximum. This
             # marker's epoch is not higher, so it belongs to an earlier transaction.
             return completed(ErrorCode.INVALID_PRODUCER_EPOCH)
