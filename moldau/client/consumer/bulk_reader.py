@@ -555,17 +555,9 @@ class BulkReader:
         position = flight.positions.get(key)
         if position is None or self._positions.get(key) != position:
             return None  # the caller has moved to another offset
-        if data.error_code in LEADER_CHANGED:
-            self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
-            if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-                self.problem += f"; {STORAGE_UNAVAILABLE}"
-            self._retry_later()
+        if data.error_code:
+            self._handle_error(key, position, data.error_code)
             return None
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            raise OffsetOutOfRange(key, position)
-        if data.error_code == ErrorCode.CORRUPT_MESSAGE:
-            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
-        raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
         if position >= end:
             self._drained.add(key)
@@ -590,6 +582,20 @@ class BulkReader:
         committed = list(committed_batches(batches, data.aborted_transactions or []))
         gap = _first_gap(position, batches) if self.finds_gaps else None
         return FetchedPartition(*key, position, next_position, committed, min(end, limit), batches, gap)
+
+    def _handle_error(self, key: PartitionKey, position: int, code: int) -> None:
+        """Schedule a retry if a partition's leader has changed, and raise any other error of its fetch."""
+        if code in LEADER_CHANGED:
+            self.problem = f"{key[0]}-{key[1]}: {ErrorCode(code).name}"
+            if code == ErrorCode.KAFKA_STORAGE_ERROR:
+                self.problem += f"; {STORAGE_UNAVAILABLE}"
+            self._retry_later()
+            return
+        if code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            raise OffsetOutOfRange(key, position)
+        if code == ErrorCode.CORRUPT_MESSAGE:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
+        raise_for_error(code, resource=f"{key[0]}-{key[1]}")
 
     def _advance(self, key: PartitionKey, position: int) -> None:
         """Set a partition's position after its records were read, and move it to the end of the next request.

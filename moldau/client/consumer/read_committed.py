@@ -25,7 +25,7 @@ def committed_batches(batches: Iterable[RecordBatch], aborted: Sequence[AbortedT
         while to_come and to_come[0].first_offset <= batch.last_offset:
             aborting.add(to_come.popleft().producer_id)
         if batch.is_control:
-            if _is_abort(batch):
+            if batch.producer_id in aborting and _is_abort(batch):
                 aborting.discard(batch.producer_id)  # the marker ends this producer's aborted transaction
         elif not (batch.is_transactional and batch.producer_id in aborting):
             yield batch

@@ -46,8 +46,16 @@ _ENDING_STATES = ("PrepareCommit", "PrepareAbort")
 
 # The settings that are applied here or by the caller, or that do not affect how records are written.
 _SETTINGS = CONNECTION_SETTINGS | {
-    *("batch.size", "compression.type", "linger.ms", "message.max.bytes", "transaction.timeout.ms"),
-    *("auto.offset.reset", "client.rack", "heartbeat.interval.ms", "max.poll.interval.ms", "session.timeout.ms"),
+    "batch.size",
+    "compression.type",
+    "linger.ms",
+    "message.max.bytes",
+    "transaction.timeout.ms",
+    "auto.offset.reset",
+    "client.rack",
+    "heartbeat.interval.ms",
+    "max.poll.interval.ms",
+    "session.timeout.ms",
     "partition.assignment.strategy",
 }
 _SETTING_PREFIXES = ("fetch.", "group.", "reconnect.", "sasl.oauthbearer.")

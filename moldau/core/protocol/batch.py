@@ -167,7 +167,8 @@ class RecordBatch:
 
     def is_intact(self) -> bool:
         """Return whether the checksum is right."""
-        return checksum(self.data()[CRC_FROM:]) == self.crc
+        start = self.position
+        return checksum(memoryview(self.buffer)[start + CRC_FROM : start + LENGTH_FROM + self.length]) == self.crc
 
     def records(self, max_bytes: int = codecs.MAX_DECOMPRESSED) -> Iterator[Record]:
         """Decompress the batch and iterate over its records.
@@ -320,6 +321,7 @@ def pack_batch(
     """
     codec = codecs.by_name(compression)
     data = codec.compress(records)
+    producer_id, producer_epoch, base_sequence = producer
     head = HEADER.pack(
         base_offset,
         HEADER_SIZE - LENGTH_FROM + len(data),
@@ -330,7 +332,9 @@ def pack_batch(
         count - 1 if last_delta is None else last_delta,
         timestamp,
         timestamp if max_timestamp is None else max_timestamp,
-        *producer,
+        producer_id,
+        producer_epoch,
+        base_sequence,
         count,
     )
     return with_checksum(head, data)
