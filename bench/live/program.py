@@ -16,8 +16,9 @@ from bench.live.case import CAPTURE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, SQL
 from moldau.streams import App, count, sum
 
 _SUMS = "count(*) AS n, sum(amount) AS amount"
-# A plain view is built at each use, so SQL joins twice. The other programs join once.
-_PLACED = "CREATE VIEW placed AS SELECT region, amount FROM orders JOIN customers ON customer_id = customers.id"
+# Both sums read one join, as they do in the other programs.
+_PLACED = """CREATE VIEW placed WITH (shared = true) AS
+SELECT region, amount FROM orders JOIN customers ON customer_id = customers.id"""
 
 
 class Payment(msgspec.Struct):

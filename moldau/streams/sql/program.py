@@ -30,6 +30,7 @@ from moldau.streams.sql.syntax.errors import SqlError, SqlNote, UnboundedStateWa
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
+from moldau.streams.sql.topics.options import PLAIN_VIEW_OPTIONS, VIEW_OPTIONS, given_options
 from moldau.streams.sql.topics.streams import StreamSource, as_stream
 from moldau.streams.sql.topics.tables import DeclaredTable, TopicReader
 from moldau.streams.sql.topics.views import WrittenTopics, write_view
@@ -179,22 +180,21 @@ class SqlProgram:
     def _view(self, statement: CreateView) -> Source | NamedQuery:
         """Declare a view, and return the table that later statements read under its name.
 
-        A materialized view is built now and written to its topic. A plain view is only checked, and is built at each
-        use.
+        A materialized view is built now and written to its topic. A shared view is built now, but has no topic. A plain
+        view is only checked, and is built at each use.
         """
         self._queries.append(statement)
         query = self._parsed(statement.query)
         translation = Translation(statement.name, self._scalars, build)
-        if not statement.is_materialized:
-            if statement.options:
-                raise SqlError(f"only a materialized view has a topic and options; {_AS_VIEW}")
+        if not statement.is_materialized and not _is_shared(statement):
             # Translate the query now only to report its errors early.
             Binder(translation, self._tables).derived_table(query, "", statement.columns)
             return NamedQuery(query, statement.columns, dict(self._tables))
         checked_name(statement.name, "a view")
         node, relation, columns = self._translated(query, statement.columns, translation)
-        self._topics.add_view(statement, relation)
-        self._views.append(write_view(statement, node, relation, columns, translation, self.view_forms))
+        if statement.is_materialized:
+            self._topics.add_view(statement, relation)
+            self._views.append(write_view(statement, node, relation, columns, translation, self.view_forms))
         self._finish(translation)
         source = ViewSource(relation, columns, translation.types)
         binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)
@@ -247,6 +247,13 @@ class SqlProgram:
         self._texts |= dict.fromkeys(translation.step_names, translation.texts)
         self._warnings += [(SqlError(*warning), UnboundedStateWarning) for warning in translation.warnings[:1]]
         self._warnings += [(SqlError(_CROSS_PRODUCT, at), UserWarning) for at in translation.cross_products[:1]]
+
+
+def _is_shared(view: CreateView) -> bool:
+    """Return whether a view without MATERIALIZED is computed once. Raise SqlError for an invalid option."""
+    if view.options.keys() & VIEW_OPTIONS.keys():
+        raise SqlError(f"only a materialized view has a topic and options for it; {_AS_VIEW}")
+    return bool(given_options(view, PLAIN_VIEW_OPTIONS).get("shared"))
 
 
 def imported_function(statement: CreateFunction) -> Callable[..., Any]:

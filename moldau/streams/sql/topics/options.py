@@ -90,13 +90,11 @@ VIEW_OPTIONS: Parsers = {
     "keep": _optional_duration,
     "retention": _optional_duration,
 }
+PLAIN_VIEW_OPTIONS: Parsers = {"shared": _flag}
 
 
-def parsed_options(statement: CreateTable | CreateView, parsers: Parsers) -> dict[str, Any]:
-    """Parse a statement's WITH options. Raise SqlError for an unknown or invalid option.
-
-    The result always includes `topic`, which defaults to the name of the table or view.
-    """
+def given_options(statement: CreateTable | CreateView, parsers: Parsers) -> dict[str, Any]:
+    """Parse a statement's WITH options. Raise SqlError for an unknown or invalid option."""
     values = {}
     for name, (text, start) in statement.options.items():
         if name not in parsers:
@@ -107,6 +105,12 @@ def parsed_options(statement: CreateTable | CreateView, parsers: Parsers) -> dic
             values[name] = parsers[name](text)
         except (ValueError, OverflowError) as error:
             raise SqlError(f"{name} = {text!r} is not valid: {error}", start) from None
+    return values
+
+
+def parsed_options(statement: CreateTable | CreateView, parsers: Parsers) -> dict[str, Any]:
+    """Return `given_options` together with `topic`, which defaults to the name of the table or view."""
+    values = given_options(statement, parsers)
     try:
         return {**values, "topic": _topic(values.get("topic", statement.name))}
     except ValueError as error:
