@@ -19,8 +19,20 @@ from tests.support.sql_generator import QueryGenerator, for_duckdb
 APP = "generated"
 # The results of these operators depend only on the records that were read. The others wait for a time or for a call.
 _IMMEDIATE_OPERATORS = {
-    *("source", "filter_rows", "map_rows", "flat_map", "with_key", "as_table", "merge", "join_tables"),
-    *("aggregate", "aggregate_all", "aggregate_with_ttl", "aggregate_impure", "reduce", "explode"),
+    "source",
+    "filter_rows",
+    "map_rows",
+    "flat_map",
+    "with_key",
+    "as_table",
+    "merge",
+    "join_tables",
+    "aggregate",
+    "aggregate_all",
+    "aggregate_with_ttl",
+    "aggregate_impure",
+    "reduce",
+    "explode",
 }
 
 Rows = Mapping[bytes | None, bytes]  # the current values of a view, by record key

@@ -5,7 +5,8 @@ The records share the table's changelog, so they need no topic of their own:
     Key                                       Value
     0xC1 + a row's key in a `KeyedStore`      a `HeldRow` in msgpack
 
-If several rows can share an output key, all their records are kept, each under a running number (`time_key`).
+A captured table keeps all its records, each under a running number (`time_key`). The same holds if several rows can
+share an output key.
 
 No other changelog key starts with 0xC1. Snapshots do not include these records, so none is taken while any exist.
 

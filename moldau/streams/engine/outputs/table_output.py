@@ -56,12 +56,13 @@ class TableOutput:
         self._changes: list[tuple[ColumnBatch, Owners]] = []
         self._writes: list[_Write] = []
         group = grouping_of(table)
-        self._may_repeat = isinstance(table.what, CapturedRowsNode | OverNode) or bool(group and group.ttl_ms)
+        self._may_repeat = isinstance(table.what, OverNode) or bool(group and group.ttl_ms)
         # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
         views = (step for _, step in steps([table]) if isinstance(step.what, DirectViewNode))
         self._compared = next((view for view in views if view.label == table.label), table)
         self._has_old_rows = not isinstance(self._compared.what, AggregationNode)
-        self._shares_keys = isinstance(table.what, OutputKeysNode)
+        # A captured table writes each of its changes, and rows that share a key must not replace each other.
+        self._keeps_all = isinstance(table.what, CapturedRowsNode | OutputKeysNode)
         # Equal rows give equal records, unless a function or a row's metadata has a part in them.
         self._compares_values = not calls_functions(self._compared) and not stored_metadata(table)
 
@@ -71,7 +72,7 @@ class TableOutput:
 
     def changed(self, step: Step, batch: ColumnBatch, owners: Owners) -> None:
         """Note changes that the table or its direct view has emitted, before later steps run on them."""
-        if step is self._compared and not self._shares_keys:
+        if step is self._compared and not self._keeps_all:
             self._changes.append((batch, owners))
 
     def add(self, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
@@ -157,9 +158,9 @@ class TableOutput:
         _partition: int,
         headers: Headers | None,
     ) -> None:
-        """Hold a finished record. It replaces its row's earlier record, unless several rows can have its key."""
+        """Hold a finished record. It replaces its row's earlier record, unless the table writes all records."""
         record = HeldRecord(key, value, timestamp, headers)
-        if self._shares_keys:
+        if self._keeps_all:
             self._stored(owner).append(HeldRow(None, {topic: record}))
         else:
             rows[owner, row_key].records[topic] = record

@@ -82,6 +82,18 @@ def test_rows_that_share_an_output_key_are_all_written_in_order():
     assert written(driver) == [(b"same", 0), (b"same", 1), (b"same", 2)]
 
 
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_captured_table_writes_each_change(is_held):
+    driver = TestDriver(bank(changes="debezium"))
+    driver._engine.incomplete_topics = {"accounts"} if is_held else set()
+    for cents in 1, 2, 1:
+        driver.put("accounts", {"op": "u", "after": Account(cents), "source": {}}, key='{"id":7}')
+    driver.run()
+    assert bool(early := written(driver)) != is_held
+    finish(driver)
+    assert [cents for _, cents in early + written(driver)] == [1, 2, 1]
+
+
 def test_a_table_continues_while_a_topic_that_it_is_joined_with_is_incomplete():
     app = App("bank")
     rates = app.table("rates", value=Account)

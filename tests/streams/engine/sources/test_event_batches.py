@@ -365,5 +365,5 @@ def test_an_omitted_value_takes_only_its_own_key_off_the_column_path() -> None:
         driver.put("rows", {"after": after, "source": {}, "op": "u"}, key=f'{{"id":{at % 50}}}')
     with patch.object(CapturedRows, "apply", autospec=True, side_effect=CapturedRows.apply) as single:
         driver.run()
-    assert [record.json() for record in driver.read("out")] == [{"town": "a", "at": at} for at in range(50, 100)]
+    assert [record.json() for record in driver.read("out")] == [{"town": "a", "at": at} for at in range(100)]
     assert single.call_count == 2
