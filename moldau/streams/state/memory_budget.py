@@ -23,6 +23,7 @@ logger = logging.getLogger("moldau.streams")
 
 MEMORY_BYTES = 1 << 30
 _RESERVED_BYTES = 128 << 20
+_BUFFER_SHARE = 32  # The write buffers of all stores take at most this fraction of the budget.
 _TRANSACTION_BYTES = 128 << 20  # the memory that the changes of one commit interval may need
 
 
@@ -64,6 +65,11 @@ class MemoryBudget:
     def used_bytes(self) -> int:
         self._measure(self._changed)
         return self._measured_bytes
+
+    @property
+    def buffer_bytes(self) -> int:
+        """The memory that each store may use to speed up its writes."""
+        return self.limit_bytes // _BUFFER_SHARE // max(len(self._stores), 1)
 
     def add(self, store: Spillable) -> None:
         self._stores[store] = 0

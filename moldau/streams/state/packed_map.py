@@ -1,7 +1,9 @@
 """An `OrderedMap` for large tables: it is faster for batches and needs less memory, but is slower for single keys.
 
-The entries in memory hide the entries on disk. Entries in memory are only appended. So the committed entries come
-first, followed by the changes of the open transaction.
+A buffer of single writes hides the packed entries, which hide the entries on disk. Packed entries are only appended. So
+the committed entries come first, followed by the changes of the open transaction.
+
+The writing thread packs the buffer before it works on columns or ranges. Other threads never pack it.
 """
 
 from __future__ import annotations
@@ -21,9 +23,11 @@ from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Changes, Entry, Frames
 from moldau.streams.state.packed_entries import PackedEntries
+from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
 COLUMN_MIN = 128  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
+BUFFER_BYTES = 2 << 20  # A larger buffer is packed after the commit.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20
 
@@ -41,6 +45,7 @@ class PackedMap:
 
     def _clear(self) -> None:
         self._table = PackedEntries()
+        self._buffer = WriteBuffer()
         # The snapshots that are still being written. Entries must not be renumbered while there are any.
         self._snapshots = WeakSet[Frames]()
         self._renumbered()
@@ -58,9 +63,11 @@ class PackedMap:
 
     @property
     def memory_bytes(self) -> int:
-        return self._table.memory_bytes
+        return self._table.memory_bytes + self._buffer.memory_bytes
 
     def get(self, key: bytes) -> bytes | None:
+        if key in (latest := self._buffer.latest):
+            return latest[key]
         entry = self._table.find(key)[1]
         return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
 
@@ -68,6 +75,7 @@ class PackedMap:
         return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(binary(keys)).to_list()
 
     def get_column(self, keys: pl.Series) -> ValueSpans:
+        self._pack()
         entries = self._table.find_many(keys)[2]
         data, ends = (stored := self._table.values(entries)).concatenated()
         values, absent = ValueSpans(data, ends[:-1], stored.sizes), np.flatnonzero(entries == 0)
@@ -76,10 +84,9 @@ class PackedMap:
         return replaced(values, absent, spans_of(binary(self._disk.get_many(taken(keys, absent).to_list()))))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
-        place, entry = self._table.find(key)
-        if value != (self._table.value(entry) if entry or self._disk is None else self._disk.get(key)):
-            with self.lock:
-                self._table.append(key, value, place, entry)
+        if value != self.get(key):
+            buffer = self._buffer
+            buffer.latest[key] = buffer.new[key] = value
 
     delete = put
 
@@ -92,18 +99,47 @@ class PackedMap:
     def put_column(self, keys: pl.Series, values: ValueSpans) -> None:
         """Store a value for each of the distinct `keys`. Null deletes its key. Unchanged values are logged too."""
         with self.lock:
+            self._pack()
             self._table.append_many(keys, values)
 
+    def _pack(self) -> None:
+        """Append the buffered writes to the packed entries. Each keeps its phase in the transaction."""
+        buffer = self._buffer
+        if not buffer.latest:
+            return
+        with self.lock:
+            if buffer.committed:
+                self._committed = self._taken = self._append(buffer.committed)
+            if buffer.taken:
+                self._taken = self._append(buffer.taken)
+            self._append(buffer.new)
+            self._buffer = WriteBuffer()
+        self._report_change()
+
+    def _append(self, writes: Writes) -> int:
+        """Pack writes, and return the new number of entries."""
+        table = self._table
+        if len(writes) < COLUMN_MIN:
+            for key, value in writes.items():
+                table.append(key, value, *table.find(key))
+        else:
+            table.append_many(binary(list(writes)), spans_of(binary(list(writes.values()))))
+        return table.count
+
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
+        self._pack()
         return self._scan(start, stop, reverse, self.get)
 
     def possible_keys(self, start: bytes, stop: bytes) -> Iterator[Entry]:
         """Scan a range without reading its values. The entries have an empty value, and may include deleted keys."""
+        self._pack()
         return self._scan(start, stop, False, lambda _: b"")
 
     def _scan(self, start: bytes, stop: bytes, reverse: bool, get: Callable[[bytes], bytes | None]) -> Iterator[Entry]:
         """Yield the keys of a range in order, each with its value from `get`. Skip the keys without a value."""
         runs = self.prepare_ranges()
+        if buffered := sorted(key for key in self._buffer.committed if start <= key < stop):
+            runs = [*runs, binary(buffered)]
         while True:
             keys = {key for key, _ in islice(self._disk.scan(start, stop, reverse) if self._disk else (), _PAGE_KEYS)}
             for run in runs:
@@ -131,11 +167,14 @@ class PackedMap:
 
     def take_changes(self) -> Changes:
         """Return the keys that were written since the last call, and their values."""
-        if self._committed < self._taken:
+        if self._committed < self._taken or self._buffer.taken:
             self.committed()
+        if self._taken == self._table.count:
+            if changes := self._buffer.take():
+                self._report_change()
+            return list(changes), list(changes.values())
+        self._pack()
         table, start = self._table, self._taken
-        if start == table.count:
-            return [], []
         self._taken = table.count
         self._report_change()
         if table.count - start < COLUMN_MIN:
@@ -149,6 +188,10 @@ class PackedMap:
         table = self._table
         with self.lock:
             self._committed = self._taken
+            self._buffer.commit()
+            size = self._buffer.memory_bytes
+            if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
+                self._pack()
             is_due = table.garbage_bytes > GARBAGE_MIN and table.garbage_bytes > table.memory_bytes // 4
             if is_due and self._committed == table.count and not self._snapshots:
                 table.compact(keeps_deletions=self._disk is not None)
@@ -156,6 +199,8 @@ class PackedMap:
 
     def committed_get(self, key: bytes) -> bytes | None:
         with self.lock:
+            if key in self._buffer.committed:
+                return self._buffer.committed[key]
             entry = self._table.find(key)[1]
             while entry >= self._committed:
                 entry = self._table.entries["previous"].item(entry)
@@ -169,6 +214,7 @@ class PackedMap:
         """Apply committed changes, and spill if the budget is exceeded."""
         latest = {key: value for key, value in records if key is not None}
         self.put_many(list(latest), list(latest.values()))
+        self._pack()
         self._taken = self._table.count
         self.committed()
         self._report_change()
@@ -182,6 +228,7 @@ class PackedMap:
         return self._disk
 
     def spill(self) -> None:
+        self._pack()
         table = self._table
         if 1 < self._committed == table.count:
             entries = table.latest(1, table.count)
@@ -192,6 +239,7 @@ class PackedMap:
 
     def contents(self) -> tuple[Frames, DiskStore | None]:
         """Return a function that yields the committed entries in memory, and the disk store if there is one."""
+        self._pack()
         if self._disk is not None:
             self.spill()
         table, entries = self._table, self._table.latest(1, self._committed)

@@ -22,7 +22,7 @@ class RoutedStore:
     """
 
     def __init__(self, stores: Mapping[int, KeyedStore], owner: Callable[[bytes], bytes | None]) -> None:
-        self.partitions: dict[bytes, int] = {}
+        self.partitions: dict[bytes | None, int] = {}
         self.changed: set[int] = set()  # the partitions that were written to; the caller empties this set
         self._stores = stores
         self._owner = owner
@@ -40,11 +40,16 @@ class RoutedStore:
         self.changed.add(partition)
         return self._stores[partition]
 
+    def _partitions_of(self, keys: Iterable[bytes]) -> list[int]:
+        """Return the partition of each store key. None of them may describe a whole partition."""
+        return list(map(self.partitions.__getitem__, map(self._owner, keys)))
+
     def get(self, key: bytes) -> bytes | None:
         return self._reading(key).get(key)
 
     def get_many(self, keys: Iterable[bytes], prefix: bytes = b"") -> list[bytes | None]:
-        return [self.get(prefix + key) for key in keys]
+        names = [prefix + key for key in keys]
+        return [self._stores[at].get(name) for at, name in zip(self._partitions_of(names), names, strict=True)]
 
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         return spans_of_list(self.get_many(keys.to_list(), prefix))
@@ -58,8 +63,11 @@ class RoutedStore:
     put = delete = put_or_delete
 
     def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
-        for key, value in zip(keys, values, strict=True):
-            self.put_or_delete(prefix + key, value)
+        names = [prefix + key for key in keys]
+        partitions = self._partitions_of(names)
+        self.changed.update(partitions)
+        for at, name, value in zip(partitions, names, values, strict=True):
+            self._stores[at].put_or_delete(name, value)
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         self.put_many(keys.to_list(), values.to_list(), prefix)

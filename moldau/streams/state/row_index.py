@@ -78,11 +78,14 @@ class RowIndex:
 
     def _rows_singly(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
         """Do the same as `rows`, but decode the first page of each key separately."""
-        pages = self._store.get_many(keys.to_list(), self._prefixes[0])
-        if found := [(at, row, count) for at, page in enumerate(pages) if page for row, count in page_rows(page)]:
+        listed = keys.to_list()
+        distinct = dict.fromkeys(listed)
+        pages = dict(zip(distinct, self._store.get_many(distinct, self._prefixes[0]), strict=True))
+        decoded = {key: list(page_rows(page)) for key, page in pages.items() if page}
+        if found := [(at, row, count) for at, key in enumerate(listed) for row, count in decoded.get(key, ())]:
             owners, rows, counts = zip(*found, strict=True)
             yield np.array(owners, np.int64), binary(rows), np.array(counts, np.int64)
-        if split := [at for at, page in enumerate(pages) if page == b""]:
+        if split := [at for at, key in enumerate(listed) if pages[key] == b""]:
             yield from self._rows(keys, np.repeat(split, _PARTS), _parts(np.zeros(len(split), np.int64), 0), 1)
 
     def _rows(
@@ -124,10 +127,14 @@ class RowIndex:
     def _apply_singly(self, changes: Changes) -> Numbers:
         """Do the same as `apply`, row by row. A change that splits a page or empties a part is left to `_apply`."""
         counts, remaining = [], []
-        rows = zip(changes.keys.to_list(), changes.rows.to_list(), changes.counts.tolist(), strict=True)
+        keys = changes.keys.to_list()
+        names = [self._prefixes[0] + key for key in dict.fromkeys(keys)]
+        pages = dict(zip(names, self._store.get_many(names), strict=True))
+        edited: dict[bytes, bytes | None] = {}
+        rows = zip(keys, changes.rows.to_list(), changes.counts.tolist(), strict=True)
         for at, (key, row, added) in enumerate(rows):
             depth, name = 0, self._prefixes[0] + key
-            while (stored := self._store.get(name)) == b"":
+            while (stored := pages[name] if name in pages else self._store.get(name)) == b"":
                 depth += 1
                 name = self._prefixes[depth] + key + (crc32(row) & (1 << _BITS * depth) - 1).to_bytes(4)
             page, count = edited_page(stored or EMPTY_PAGE, row, added, self.most)
@@ -135,8 +142,9 @@ class RowIndex:
             is_empty = page == EMPTY_PAGE
             if (is_empty and depth) or (len(page) > PAGE_BYTES and page_length(page) > PAGE_ROWS):
                 remaining.append(at)
-            else:
-                self._store.put_or_delete(name, None if is_empty else page)
+            elif page is not stored:
+                pages[name] = edited[name] = None if is_empty else page
+        self._store.put_many(edited, list(edited.values()))
         if remaining:
             self._apply(changes.taken(np.array(remaining)), None, 0)
         return np.array(counts, np.int64)

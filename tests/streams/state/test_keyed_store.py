@@ -28,6 +28,7 @@ def test_a_store_equals_a_dict(packed, column_min, seed, limit, monkeypatch, tmp
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
     monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
     monkeypatch.setattr(packed_map, "_PAGE_KEYS", 7)
+    monkeypatch.setattr(packed_map, "BUFFER_BYTES", 2000)
     rng = random.Random(seed)
     is_plain = seed % 2
     budget = MemoryBudget(limit, str(tmp_path))
@@ -76,11 +77,14 @@ def test_a_store_equals_a_dict(packed, column_min, seed, limit, monkeypatch, tmp
             assert sorted(store.expire(now)) == [(each, model.pop(each)) for each in due]
         elif choice < 0.996:
             log += zip(*store.take_changes(), strict=True)
+            if now % 2:  # A scan packs the write buffer.
+                assert list(store.range(b"")) == within(b"", None)
             assert store.view.page(b"", most=1000) == sorted(committed.items())
             budget.committed()
             budget.enforce()
             assert store._map.memory_bytes == budget.used_bytes <= limit
             committed, committed_expiries = dict(model), dict(expiries)
+            assert store.view.page(b"", most=1000) == sorted(committed.items())
             if choice < 0.973:
                 taken = store.snapshot(len(log), "")
                 directory = "" if taken.disk is None else str(tmp_path / str(now))
