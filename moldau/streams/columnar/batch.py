@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any
 
 import numpy as np
@@ -148,7 +148,8 @@ class ColumnBatch:
 
         A value that does not fit its column raises OverflowError, ValueError or TypeError.
         """
-        missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
+        present = self.frame.columns
+        missing = [name for name in names if name not in present or self.frame[name].dtype.is_object()]
         columns, values = [], None
         for name in missing:
             if name.startswith(RECORD_MARK):
@@ -191,7 +192,7 @@ def internal_columns(frame: pl.DataFrame) -> list[str]:
 
 def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
     """Concatenate frames of records. Some frames may lack an optional column, such as CHANGE."""
-    joined = pl.concat(frames, how="diagonal")
+    joined = frames[0] if len(frames) == 1 else pl.concat(frames, how="diagonal")
     if CHANGE in joined.columns and joined[CHANGE].null_count():
         return joined.with_columns(pl.col(CHANGE).fill_null(int(ChangeKind.INSERT)))
     return joined
@@ -212,8 +213,13 @@ def with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
 
 def row_numbers(name: str, count: int) -> pl.Series:
     if count < QUERY_ROWS:
-        return _ROW_NUMBERS.slice(0, count).alias(name)
+        return _few_row_numbers(name, count).clone()
     return pl.Series(name, np.arange(count, dtype=np.uint32))
+
+
+@lru_cache(4 * QUERY_ROWS)
+def _few_row_numbers(name: str, count: int) -> pl.Series:
+    return _ROW_NUMBERS.slice(0, count).alias(name)
 
 
 def row_metadata(frame: pl.DataFrame) -> tuple[pl.Series, pl.Series]:

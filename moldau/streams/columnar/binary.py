@@ -10,8 +10,9 @@ The sizes are i32 and the integers are i64, both little-endian. The first byte i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from itertools import chain
+from struct import Struct
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -190,6 +191,31 @@ def unpack(packed: ValueSpans, width: int = 0) -> Lists:
     bounds = np.concatenate([[0], np.maximum(sizes, 0).cumsum()])
     shifts = begins + 4 + lengths * head.itemsize - bounds[lengths.cumsum() - lengths]
     return Lists(lengths, column_of(ValueSpans(data, bounds[:-1] + shifts.repeat(lengths), sizes)), heads["numbers"])
+
+
+def pack_one(items: Sequence[bytes | None]) -> bytes:
+    """Encode one non-empty list without integers, as `pack` does."""
+    sizes = _sizes(len(items)).pack(*[-1 if item is None else len(item) for item in items])
+    return len(items).to_bytes(4) + sizes + b"".join(filter(None, items))
+
+
+def unpack_one(packed: bytes) -> list[bytes | None]:
+    """Decode the output of `pack_one`."""
+    sizes = _sizes(int.from_bytes(packed[:4]))
+    items: list[bytes | None] = []
+    begin = 4 + sizes.size
+    for size in sizes.unpack_from(packed, 4):
+        if size < 0:
+            items.append(None)
+        else:
+            items.append(packed[begin : begin + size])
+            begin += size
+    return items
+
+
+@lru_cache(16)
+def _sizes(count: int) -> Struct:
+    return Struct(f"<{count}i")
 
 
 def first_bytes(spans: ValueSpans) -> Numbers:

@@ -80,11 +80,11 @@ class OperatorServices:
             return
         value, count = self.plan.step.value, frame.height
         owners = self._owners(frame)
-        has_places = OFFSET in frame.columns
-        places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if has_places else None
-        times = [] if STREAM_TIME in frame.columns else [frame[TIME].alias(STREAM_TIME)]
+        names = frame.columns
+        places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if OFFSET in names else None
+        times = [] if STREAM_TIME in names else [frame[TIME].alias(STREAM_TIME)]
         results = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
-        results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
+        results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)], in_place=True)
         if self._passes_future:
             results = self._with_future_marked(results)
         if isinstance(values, LazyValues) and value.schema.is_open:  # `MissingFields` inspects only decoded dicts.

@@ -45,6 +45,8 @@ class ProgressReporter:
             self._round = self._handover.round
             self.sent = {sender: time for sender, time in self.sent.items() if sender in progress}
             self.due.update(self.sent)
+        if not self.due and progress == self.sent:
+            return
         changed = {sender for sender, time in progress.items() - self.sent.items() if self._is_news(sender, time)}
         news = {sender: progress[sender] for sender in sorted(changed | self.due.intersection(progress))}
         self.due.clear()

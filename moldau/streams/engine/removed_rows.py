@@ -76,6 +76,8 @@ def _unreplaced_singly(frame: pl.DataFrame, identity: list[str], *, is_table: bo
     """Do the same as `_unreplaced`, but faster for few records."""
     changes = frame[CHANGE].to_list()
     rows = list(zip(*(frame[name].to_list() for name in identity), strict=True))
+    if changes == [_UPDATE_BEFORE, _INSERT] * (len(rows) // 2) and rows[::2] == rows[1::2]:
+        return np.zeros(0, np.int64)
     inserts = {at: rows[at] for at, change in enumerate(changes) if change == _INSERT}
     alone = [at for at, change in enumerate(changes) if change == _UPDATE_BEFORE and inserts.get(at + 1) != rows[at]]
     if alone and not is_table:

@@ -24,7 +24,7 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.binary import are_null
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns
+from moldau.streams.columnar.frames import drop_columns, frame_of, set_columns
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde, to_json
@@ -40,7 +40,7 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, MatchNode, TableJoinNode
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, MapNode, TopologyNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.windowing import DynamicWindowNode
@@ -114,9 +114,8 @@ class ShuffleWriter:
         self._new: list[tuple[pl.DataFrame, Owners]] = []  # rows, with their senders
         self._new_bytes = 0
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
-        self._is_timeless = (
-            isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
-        )
+        is_total = isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
+        self._is_timeless = is_total or isinstance(node, LatestRowsNode)  # A keyed table ignores event time.
         operator = plan.what.operator
         self.operator_name = operator.label
         self.is_relay = isinstance(operator.what, TopicVersionsNode) and operator.what.is_relayed
@@ -146,8 +145,9 @@ class ShuffleWriter:
                 by_sender = split_rows(frame, owners_of(frame, owners))
                 frame = pl.concat(self._without_future(rows, sender, rejections) for sender, rows in by_sender)
             if frame.height:
-                places = locate(frame[ORIGIN].to_numpy()) if self._sends_places else []
-                self.add_rows(drop_columns(set_columns(frame, places), ROW, ORIGIN), owners_of(frame, owners))
+                origins = frame.drop_in_place(ORIGIN).to_numpy()
+                frame = set_columns(frame, locate(origins)) if self._sends_places else frame
+                self.add_rows(frame, owners if isinstance(owners, int) else owners[origins])
 
     def add_rows(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Buffer rows that already have the operator's input columns. Send the buffer if it is full."""
@@ -192,7 +192,8 @@ class ShuffleWriter:
         added = [keys.alias(GROUP_KEY)]
         if self._sent_fields is None:
             added.append(self._values(batch).alias(VALUE))
-        return set_columns(select_columns(frame, [*internal_columns(frame), *(self._sent_fields or ())]), added)
+        sent = drop_columns(frame, ROW, *set(frame.columns).difference(internal_columns(frame)))
+        return set_columns(sent, [*map(frame.get_column, self._sent_fields or ()), *added])
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         """Return a batch's encoded values, reusing the input's JSON where possible."""

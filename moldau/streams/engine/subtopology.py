@@ -6,6 +6,7 @@ import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from typing import Protocol
 
 import numpy as np
@@ -50,6 +51,8 @@ from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.changelog import Changelog
 
 logger = logging.getLogger("moldau.streams")
+
+_READ_MS = attrgetter("read_ms")
 
 
 class LocalTable(Protocol):
@@ -98,6 +101,7 @@ class Subtopology:
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._before_clock: set[int] = set()  # the keys of the targets that need `TimeProgress.read_ms`
         self._places: tuple[Timestamps, Timestamps]
+        self._has_places = False
         self._topics: pl.Series | None = None
         self._has_partly_late = False
 
@@ -138,7 +142,9 @@ class Subtopology:
         was first read. The batch's column ORIGIN holds indexes into all three. An offset of -1 is unknown. Without
         `places`, all offsets are unknown. Without `topics`, all records are from `policy.source.topic`.
         """
-        self._places, self._topics = places or (np.full(len(batch), -1), np.full(len(batch), -1)), topics
+        self._places = places or (np.full(len(batch), -1),) * 2
+        self._has_places = places is not None
+        self._topics = topics
         if flow_name(self.root):
             self._note_newest(batch.frame[STREAM_TIME].to_numpy(), owners_of(batch.frame, owners))
         self.runner.owners = owners
@@ -155,7 +161,7 @@ class Subtopology:
         for partition, time in pairs:
             if time > self._newest.get(partition, UNKNOWN):
                 self._newest[partition] = time
-                if self.frontiers.get(partition, Frontier()).time != UNKNOWN:
+                if partition in self.frontiers and self.frontiers[partition].time != UNKNOWN:
                     self._progress.pop(partition, None)
 
     def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:
@@ -165,7 +171,7 @@ class Subtopology:
         for sent in self.runner.sent.values():
             sent.commit(progress)
         without_clock = progress
-        if any(time.read_ms != UNKNOWN for time in progress.values()):
+        if set(map(_READ_MS, progress.values())) - {UNKNOWN}:
             without_clock = {partition: TimeProgress(*time[:4]) for partition, time in progress.items()}
         for key, target in self._targets.items():
             target.commit(progress if key in self._before_clock else without_clock, now_ms)
@@ -239,9 +245,11 @@ class Subtopology:
     def _provenance(self, origins: Places) -> list[pl.Series]:
         """Return the topic, partition and offset columns for the input records at these indexes."""
         default = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
-        topics = default if self._topics is None else self._topics[origins]
+        topics = default if self._topics is None else self._topics[origins].alias(TOPIC)
+        if not self._has_places:
+            return [topics, *(constant_column(name, -1, pl.Int64, len(origins)) for name in (PARTITION, OFFSET))]
         partitions, offsets = (column[origins] for column in self._places)
-        return [topics.alias(TOPIC), array_column(PARTITION, partitions), array_column(OFFSET, offsets)]
+        return [topics, array_column(PARTITION, partitions), array_column(OFFSET, offsets)]
 
     def _partial(self, aggregator: Aggregator, owners: Owners, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.

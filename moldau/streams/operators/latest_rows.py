@@ -14,13 +14,14 @@ import polars as pl
 from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
 from moldau.streams.columnar.binary import are_null, are_true, column_of, last_indexes, spans_of, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
-from moldau.streams.columnar.frames import frame_of, take_columns
+from moldau.streams.columnar.frames import cells, frame_of, take_columns
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import NEW, OLD, RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
+from moldau.streams.state.packed_map import COLUMN_MIN
 
 
 class LatestRows(StoredTable):
@@ -42,15 +43,26 @@ class LatestRows(StoredTable):
         new, self._new = self._new, []
         if new:
             frame = concat_rows(new)
-            columns = (frame[name] for name in (GROUP_KEY, VALUE, TIME, HEADERS) if name in frame)
-            keys, values, *rest = take_columns(columns, last_indexes(frame[GROUP_KEY]))
-            olds = column_of(self._store.get_column(keys))
-            (at,) = (~are_true(olds == values) & ~(are_null(olds) & are_null(values))).nonzero()
-            self._store.put_column(taken(keys, at), spans_of(taken(values, at)))
-            self._results.emit_stored(
-                frame_of([keys.alias(KEY), olds.alias(OLD), values.alias(NEW), *rest]), self._rows
-            )
+            apply = self._apply_singly if frame.height < COLUMN_MIN else self._apply
+            apply(frame)
         return TimeProgress(idle=True)
+
+    def _apply(self, frame: pl.DataFrame) -> None:
+        columns = (frame[name] for name in (GROUP_KEY, VALUE, TIME, HEADERS) if name in frame)
+        keys, values, *rest = take_columns(columns, last_indexes(frame[GROUP_KEY]))
+        olds = column_of(self._store.get_column(keys))
+        (at,) = (~are_true(olds == values) & ~(are_null(olds) & are_null(values))).nonzero()
+        self._store.put_column(taken(keys, at), spans_of(taken(values, at)))
+        self._results.emit_stored(frame_of([keys.alias(KEY), olds.alias(OLD), values.alias(NEW), *rest]), self._rows)
+
+    def _apply_singly(self, frame: pl.DataFrame) -> None:
+        """Do the same as `_apply`, but faster for few rows."""
+        records = zip(frame[TIME].to_list(), frame[VALUE].to_list(), cells(frame, HEADERS, None), strict=True)
+        latest = dict(zip(frame[GROUP_KEY].to_list(), records, strict=True))
+        rows = zip(latest.items(), self._store.get_many(latest), strict=True)
+        changes = [(key, time, old, value, headers) for (key, (time, value, headers)), old in rows]
+        self._store.put_many(latest, [value for _, value, _ in latest.values()])
+        self._results.emit_encoded(changes, self._rows)
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
         return self._rows.decode(list(map(plain_value, stored)))

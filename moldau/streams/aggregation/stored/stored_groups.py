@@ -31,6 +31,7 @@ from moldau.streams.columnar.grouping import find_groups
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.operators.operator import GROUP_KEY
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
@@ -99,6 +100,7 @@ class StoredGroups:
         self._inexact = [(at, kind) for at, kind in enumerate(self._kinds) if not kind.is_exact]
         by = {f"\0by_{at}": expr for at, expr in enumerate(what.group.by.values())}
         self._by = ColumnReader(by, what.of.schema)
+        self._by_fields = [name for expr in by.values() for name in fields_of(expr)]
         self._unused = Multiset(store, b"")  # passed to the aggregates that do not access their entries
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
         self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
@@ -118,11 +120,11 @@ class StoredGroups:
     def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
         """Divide a batch into groups of rows that are equal in the columns `by`.
 
-        Return a summary of each group's change, the rows with their group numbers, and the first row of each group.
+        Return a summary of each group's change, the rows with their group numbers, and the keys of each group.
         """
         frame = batch.frame
         groups = find_groups(select_columns(frame, by))
-        firsts = take_rows(frame, groups.firsts)
+        firsts = take_rows(select_columns(frame, dict.fromkeys([*by, *self._by_fields])), groups.firsts)
         windows = map(time_key, firsts[WINDOW].to_list()) if WINDOW in by else repeat(time_key(0))
         ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY].to_list()))
         columns = self._by(firsts) or [firsts[GROUP_KEY].cast(pl.String)]

@@ -63,6 +63,8 @@ class ChangingJoin:
         before = own.apply(changes)
         after = np.minimum(np.maximum(before + changes.counts, 0), own.most)
         changes, presence = changes._replace(counts=after - before), np.sign(after) - np.sign(before)
+        if not np.count_nonzero(changes.counts):
+            return changes.counts
         matches = self._match(side, changes, presence, condition)
         if side in self._single_sides:
             if condition is not None:

@@ -36,19 +36,23 @@ from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import constant_column, frame_of, stacked, take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.records import Numbers, ValueSpans
-from moldau.streams.dsl.join_results import LEFT
+from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.tables import Match, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.engine.error_handling import RECORD_ERRORS
 from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.joins.joined_entry import USUAL_LENGTH, JoinedEntry, Shown
 from moldau.streams.operators.joins.old_state import joined_entry
 from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame, signs
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 
-_USUAL = 3  # the length of an entry in the usual form
+FEW_ROWS = 192  # Fewer changes than this are faster one by one.
 _FOREIGN_KEY, _SIDE, _IS_NEW = "foreign key", "side", "is new"
+_INSERT = int(ChangeKind.INSERT)  # NumPy is slow with enums.
+_UPDATE_BEFORE = int(ChangeKind.UPDATE_BEFORE)
+_DELETE = int(ChangeKind.DELETE)
 
 
 class _Entries(NamedTuple):
@@ -67,11 +71,13 @@ class _Entries(NamedTuple):
 
 def _entries(stored: ValueSpans) -> _Entries:
     lists = unpack_any(stored, joined_entry)
-    starts, owners, is_usual = lists.lengths.cumsum() - lists.lengths, lists.owners, lists.lengths == _USUAL
+    starts, owners, is_usual = lists.lengths.cumsum() - lists.lengths, lists.owners, lists.lengths == USUAL_LENGTH
     item = np.concatenate([np.where(are_null(lists.items), -1, np.arange(len(owners))), [-1]])
     rows = np.where(lists.lengths, starts + np.where(is_usual, [[0], [1], [0], [2]], [[0], [1], [2], [3]]), -1)
     place = np.arange(len(owners)) - starts[owners]
-    (at,) = (np.where(is_usual[owners], place == 1, (place > _USUAL) & (place % 2 == 0)) & (item[:-1] >= 0)).nonzero()
+    (at,) = (
+        np.where(is_usual[owners], place == 1, (place > USUAL_LENGTH) & (place % 2 == 0)) & (item[:-1] >= 0)
+    ).nonzero()
     return _Entries(lists.items, item[rows], np.array([owners[at], at, item[at + 1]]))
 
 
@@ -113,7 +119,7 @@ class JoinedTable(StoredTable):
             return group_keys(frame_of(self._on(batch.having(batch.frame[part]).with_fields(self._fields))))
 
         with suppress(*RECORD_ERRORS):
-            return keys(slice(0, frame.height))
+            return group_keys(frame_of(self._on(batch.with_fields(self._fields))))
         # Decode only to raise StateMismatch if a row has the wrong type, because that must stop the program.
         self._output.sides[LEFT].decode(frame[VALUE].to_list())
         results = outcomes(lambda part: keys(part).to_list(), frame.height)
@@ -123,16 +129,60 @@ class JoinedTable(StoredTable):
         """Apply the buffered changes of both sides, and emit the joined rows that changed."""
         new, self._new = self._new, []
         if new:
-            frame = frame_of([column.rechunk() for column in stacked(new)])
-            firsts, numbers = numbered(frame[GROUP_KEY])
-            for start in range(0, len(firsts), BATCH_ROWS):
-                (at,) = ((numbers >= start) & (numbers < start + BATCH_ROWS)).nonzero()
-                keys = taken(frame[GROUP_KEY], firsts[start : start + BATCH_ROWS])
-                old = _entries(self._context.store.get_column(keys))
-                entries, is_usual = self._changed(old, take_rows(frame, at), numbers[at] - start)
-                self._save(keys, entries, is_usual)
-                self._emit(keys, entries.items, old.rows[2:], entries.rows[2:], now_ms)
+            frame = stacked(new)
+            apply = self._apply_singly if frame.height < FEW_ROWS else self._apply
+            apply(frame, now_ms)
         return TimeProgress(idle=True)
+
+    def _apply(self, frame: pl.DataFrame, now_ms: int) -> None:
+        frame = frame_of([column.rechunk() for column in frame])
+        firsts, numbers = numbered(frame[GROUP_KEY])
+        for start in range(0, len(firsts), BATCH_ROWS):
+            (at,) = ((numbers >= start) & (numbers < start + BATCH_ROWS)).nonzero()
+            keys = taken(frame[GROUP_KEY], firsts[start : start + BATCH_ROWS])
+            old = _entries(self._context.store.get_column(keys))
+            entries, is_usual = self._changed(old, take_rows(frame, at), numbers[at] - start)
+            self._save(keys, entries, is_usual)
+            self._emit(keys, entries.items, old.rows[2:], entries.rows[2:], now_ms)
+
+    def _apply_singly(self, frame: pl.DataFrame, now_ms: int) -> None:
+        """Do the same as `_apply`, but faster for few rows."""
+        columns = [column.to_list() for column in frame.get_columns()]
+        keys = list(dict.fromkeys(columns[0]))
+        entries = dict(zip(keys, map(JoinedEntry, self._context.store.get_many(keys)), strict=True))
+        olds = [entry.shown for entry in entries.values()]
+        for key, row, foreign_key, side, is_new in zip(*columns, strict=True):
+            entry = entries[key]
+            if side == LEFT:
+                entry.left = row if is_new else None
+                entry.foreign_key = None if entry.left is None else foreign_key
+            elif is_new:
+                entry.matches[foreign_key] = row
+            else:
+                entry.matches.pop(foreign_key, None)
+        self._context.store.put_many(keys, [entry.finish(is_by_key=not self._node.on) for entry in entries.values()])
+        self._emit_singly(keys, olds, [entry.shown for entry in entries.values()], now_ms)
+
+    def _emit_singly(self, keys: list[bytes], olds: list[Shown], news: list[Shown], now_ms: int) -> None:
+        """Do the same as `_emit` for lists of rows."""
+        records = []
+        for key, old, new in zip(keys, olds, news, strict=True):
+            if old == new:
+                continue
+            has_new = self._is_result(new)
+            if self._is_result(old):
+                records.append((key, _UPDATE_BEFORE if has_new else _DELETE, *old))
+            if has_new:
+                records.append((key, _INSERT, *new))
+        if records:
+            changed, kinds, lefts, rights = zip(*records, strict=True)
+            self._output.emit(change_frame(binary(changed), np.array(kinds), now_ms), binary(lefts), binary(rights))
+
+    def _is_result(self, shown: Shown) -> bool:
+        left, right = shown
+        if left is None:
+            return right is not None and self._node.optional[LEFT]
+        return right is not None or self._node.optional[RIGHT]
 
     def _changed(self, old: _Entries, changes: pl.DataFrame, owners: Numbers) -> tuple[_Entries, Flags]:
         """Apply changes to the join's stored entries. `owners` has the index of the entry for each change.
