@@ -66,7 +66,7 @@ from moldau.streams.dsl.topology import (
     needs_retractions,
 )
 from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
-from moldau.streams.engine.outputs.net_changes import net_changes, new_rows
+from moldau.streams.engine.outputs.net_changes import has_only_net_changes, net_changes, new_rows
 from moldau.streams.engine.outputs.table_output import TableOutput
 from moldau.streams.engine.owners import Owners, split_batch
 from moldau.streams.engine.removed_rows import (
@@ -100,9 +100,10 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
-        # These two functions search all later steps, which is too slow to repeat for each batch.
+        # These functions search other steps, which is too slow to repeat for each batch.
         self._calls_functions = cache(calls_functions)
         self._needs_old_values = cache(needs_old_values)
+        self._has_only_net_changes = cache(has_only_net_changes)
         self.sent: dict[Step, SentResults] = {}  # the results kept for later retraction, by receiving step
         # The retractions at these indexes of the current batch may fail without harm, because all the results to
         # retract are stored in `sent`.
@@ -237,7 +238,7 @@ class StepRunner:
     ) -> Iterator[ColumnBatch]:
         """Yield the rows of a direct view that a change of its aggregation inserts, updates or deletes."""
         for selected in attempted(batch, rejections, partial(self._evaluator.selected, what, step.value)):
-            changes = net_changes(selected, step)
+            changes = selected if self._has_only_net_changes(step) else net_changes(selected, step)
             if self.output is not None:
                 self.output.changed(step, changes, self.owners)
             yield new_rows(changes)
