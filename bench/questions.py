@@ -35,15 +35,14 @@ class Question(NamedTuple):
         return row in self.rows and re.search(f"({self.figures})$", figure_name) is not None
 
 
+_SMALL_CASES = ("-1-page-cache", "-100-page-cache", "-100-page-cache-v7")
 _LIVE_CASES = ("-count-1", "-count-12", "-count-48", "-join-1", "-join-12", "-join-48")
 
 QUESTIONS = (
     Question("Broker start to first record", "start", "acknowledged record", 0.25, in_readme=True),
     Question("Idle broker's memory", "start", "idle memory", 0.15, in_readme=True),
-    Question("Single records, 1 connection", "small-1-page-cache", "rate", 1.5),
     Question("Single records, 10 connections", "small-10-page-cache", "rate", 1.5, in_readme=True),
-    Question("Single records, 100 connections", "small-100-page-cache", "rate", 1.5),
-    Question("Single records in aiokafka's format", "small-100-page-cache-v7", "rate", 1.5),
+    Question("Single records, 1 or 100 connections", "small", "rate", 1.5, suffixes=_SMALL_CASES),
     Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
     Question("Bulk produce, CPU per GB", "bulk-produce-1024-page-cache", "CPU per GB", 0.6),
     Question("Bulk produce over TLS, CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),
@@ -61,8 +60,7 @@ QUESTIONS = (
     Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
     Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
     Question("Live results, median delay", "live-pathway", "p50", 1.5, suffixes=_LIVE_CASES),
-    Question("Live results, p99 delay", "live-pathway", "p99", 2.0, suffixes=_LIVE_CASES),
-    Question("Live results, CPU", "live-pathway", "CPU", 2.0, suffixes=_LIVE_CASES),
+    Question("Live results, p99 delay and CPU", "live-pathway", "p99|CPU", 2.0, suffixes=_LIVE_CASES),
     Question("Live count, delay and CPU", "live-kafka-streams", "p50|CPU", 1.0),
     Question("Live join with two processes", "live-two-processes", "p50", 4.0),
     Question("PostgreSQL commit to view", "live-capture", "p50", 2.5),

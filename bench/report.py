@@ -50,7 +50,7 @@ def page_figures(answered: Answers) -> str:
     commits = ", ".join(sorted({result["commit"] for result in answered.values()}))
     rows = [
         (
-            f"{question.text}<br>`{question.row}`",
+            f"{question.text}<br>`{result['row']}`",
             value(result, "moldau"),
             peer_name(result),
             ratio(result),

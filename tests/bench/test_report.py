@@ -38,9 +38,9 @@ def test_the_page_shows_the_worst_figure_of_each_question():
     assert "| 8.00 (0%) | ≥ 7 |" in text
 
 
-def test_at_most_38_questions_each_have_a_row_that_measures_them():
+def test_at_most_35_questions_each_have_a_row_that_measures_them():
     figures = [(row.name, figure.name) for rows in rows_by_start().values() for row in rows for figure in row.figures]
-    assert len(set(questions.QUESTIONS)) == len(questions.QUESTIONS) <= 38
+    assert len(set(questions.QUESTIONS)) == len(questions.QUESTIONS) <= 35
     for question in questions.QUESTIONS:
         assert {row for row, name in figures if question.is_answered_by(row, name)} == set(question.rows), question
 
