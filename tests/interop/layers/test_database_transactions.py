@@ -24,6 +24,7 @@ from tests.connect.cdc.mysql.rig import settings_for
 from tests.streams.runtime.test_worker import working
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.mariadb import MariaDB
+from tests.support.apps.mysql import MySQL
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.stream_processes import BROKER, Program
@@ -84,14 +85,18 @@ def postgresql(stack):
     return server, "public", database.run, {"connector.class": "PostgresConnector", **database.settings}
 
 
-def mariadb(stack):
-    server = MariaDB()
+def mariadb(stack, server_class=MariaDB, connector="MariaDbConnector"):
+    server = server_class()
     stack.callback(server.stop)
     server.emptied()
-    return server, "shop", server.execute, {"connector.class": "MariaDbConnector", **settings_for(server)}
+    return server, "shop", server.execute, {"connector.class": connector, **settings_for(server)}
 
 
-@pytest.mark.parametrize("start_database", [postgresql, mariadb])
+def mysql(stack):
+    return mariadb(stack, MySQL, "MySqlConnector")
+
+
+@pytest.mark.parametrize("start_database", [postgresql, mariadb, pytest.param(mysql, marks=pytest.mark.prove)])
 def test_a_snapshot_and_transactions_that_span_commits_appear_whole(start_database, tmp_path):
     with ExitStack() as stack:
         _, schema, run, settings = start_database(stack)
