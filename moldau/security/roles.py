@@ -36,6 +36,8 @@ READER, WRITER, STREAM_PROGRAM, CONNECTOR, EVENT_STORE = (
 DEFAULT_WORKER_GROUP = "connect"
 VALUE_LENGTH_MAX = 1000
 EVENT_STORE_SUFFIXES = ("", "-snapshots", "-keys", "-parked", "-processes", "-turns")
+# A cut topic's name does not start with `topic.prefix`, because consumers subscribe to everything under that prefix.
+CUT_TOPIC_PREFIX = "__moldau-cuts."
 
 _TOPIC, _GROUP, _TRANSACTIONAL_ID = AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID
 _READ, _WRITE = (AclOperation.READ,), (AclOperation.WRITE,)
@@ -65,12 +67,14 @@ _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
         ],
         "reads": lambda _, topic: [(_READ, _TOPIC, topic)],
         "writes": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+        "cuts": lambda _, prefix: [(_READ, _TOPIC, f"{CUT_TOPIC_PREFIX}{prefix}.*")],
     },
     CONNECTOR: {
         "name": lambda _name, _: [],
         "reads": lambda name, topic: [(_READ, _TOPIC, topic), (_READ, _GROUP, f"connect-{name}")],
         "writes": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
         "dead_letters": lambda _, topic: [(_PRODUCE, _TOPIC, topic)],
+        "cuts": lambda _, prefix: [((*_READ, *_PRODUCE), _TOPIC, f"{CUT_TOPIC_PREFIX}{prefix}.*")],
         "worker_group": lambda name, group: [
             (_OWN, _TOPIC, f"{group}-offsets"),
             (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}-*"),
@@ -88,7 +92,7 @@ _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
 }
 ROLES = tuple(_RIGHTS)
 
-_TOPIC_KEYS = frozenset({"topics", "reads", "writes", "dead_letters", "worker_group"})
+_TOPIC_KEYS = frozenset({"topics", "reads", "writes", "dead_letters", "cuts", "worker_group"})
 _TOPIC_PATTERN = re.compile(r"[A-Za-z0-9._-]*\*?")
 _MARKER = re.compile(r"(?:(?P<tenant>[a-z0-9-]+)\.)?role:([a-z-]+):([^:]*):([a-z_]+):(.*)", re.DOTALL)
 
@@ -223,7 +227,7 @@ def _value(role: str, key: str, value: str) -> str:
         raise ValueError(f"a name in {key} must have 1 to {VALUE_LENGTH_MAX} characters")
     if key in _TOPIC_KEYS and not _TOPIC_PATTERN.fullmatch(value):
         raise ValueError(f"'{value}' in {key} is neither a topic name nor a prefix followed by *")
-    if "*" in value and (role == EVENT_STORE or key == "worker_group"):
+    if "*" in value and (role == EVENT_STORE or key in ("cuts", "worker_group")):
         raise ValueError(f"'{value}' in {key} cannot be a prefix: other names are derived from it")
     return value
 

@@ -12,8 +12,8 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.core.base.errors import KafkaError
+from moldau.security.roles import CUT_TOPIC_PREFIX
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
 from tests.support.registry.memory_registry import MemoryTopic

@@ -26,6 +26,7 @@ _OPTIONS = (
     ("--name", "program", "stream-program, connector: its name.  [default: the user's name]"),
     ("--read", "reads", "stream-program, connector: a topic that it reads, or PREFIX*."),
     ("--write", "writes", "stream-program, connector: a topic that it writes, or PREFIX*."),
+    ("--cuts", "cuts", "stream-program, connector: a capture's topic.prefix, for whole database transactions."),
     ("--dead-letters", "dead_letters", "connector: the dead letter topic of a sink."),
     ("--worker-group", "worker_group", "connector: the group.id of a source's worker.  [default: connect]"),
 )

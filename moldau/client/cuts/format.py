@@ -17,9 +17,8 @@ import zlib
 import msgspec
 
 from moldau.core.base.decoding import prepared
+from moldau.security.roles import CUT_TOPIC_PREFIX
 
-# The name does not start with `topic.prefix`, because consumers subscribe to everything under that prefix.
-CUT_TOPIC_PREFIX = "__moldau-cuts."
 _NAME_LENGTH_MAX = 150  # leaves room for the prefix, a checksum and a tenant's name
 
 

@@ -16,7 +16,6 @@ from typing import Any
 
 from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
-from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
@@ -31,6 +30,7 @@ from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.java.regex import compile_pattern
 from moldau.core.base import config_providers
 from moldau.core.base.options import HIDDEN
+from moldau.security.roles import CUT_TOPIC_PREFIX
 
 # Maps Java's names of producer and consumer settings to librdkafka's.
 _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch.wait.max.ms"}

@@ -45,7 +45,7 @@ def prepare_cut_topic(connection: Connection, topic: str, replicas: int) -> str:
     """
     if not can_log_in(connection.settings):
         return "they are not supported with this login mechanism"
-    needs_rights = f"it needs read,write,create on topic {topic}"
+    needs_rights = f"it needs read,write,create on topic {topic} (the role option --cuts PREFIX), and then a restart"
     with BrokerPool(connection) as brokers:
         (metadata,) = topic_metadata(brokers, [topic]).topics
         if metadata.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:

@@ -12,9 +12,9 @@ from collections.abc import Collection
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
-from moldau.client.cuts.format import CUT_TOPIC_PREFIX
 from moldau.client.model import PartitionKey
 from moldau.core.base.errors import MoldauError
+from moldau.security.roles import CUT_TOPIC_PREFIX
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.cuts.follower import CutFollower
@@ -27,7 +27,10 @@ _LOOKUP_INTERVAL_MS = 30_000
 _LOOKUP_RETRY_MS = 1000
 _LOOKUP_TIMEOUT_S = 5.0
 _STALL_REPORT_MS = 10_000  # a shorter stall is normal, for example while a connector restarts
-NO_CUTS = f"no cuts are visible; with Moldau's capture, the program needs read on topic {CUT_TOPIC_PREFIX}PREFIX.NAME"
+NO_CUTS = (
+    "no cuts are visible. If Moldau's capture writes this topic, see the connector's status. With ACLs, the program "
+    f"needs read on topic {CUT_TOPIC_PREFIX}PREFIX.NAME (the role option --cuts PREFIX)"
+)
 
 
 class CutBarrier:
@@ -201,7 +204,9 @@ class CutBarrier:
         for source, count in Counter(source for topic in found for source in topic.sources).items():
             if count > 1:
                 names = " and ".join(topic.name for topic in found if source in topic.sources)
-                obstacles[source] = f"{names} have cuts; if a connector was removed, delete its cut topic"
+                obstacles[source] = (
+                    f"{names} have cuts; if a connector was removed or renamed, delete its old cut topic"
+                )
         return obstacles
 
     def _check_progress(self, follower: CutFollower, now_ms: int) -> None:

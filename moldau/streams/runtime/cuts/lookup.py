@@ -11,12 +11,13 @@ from typing import NamedTuple
 
 from moldau.client.admin.metadata import topic_metadata
 from moldau.client.config import Connection
-from moldau.client.cuts.format import CUT_TOPIC_PREFIX, Cut
+from moldau.client.cuts.format import Cut
 from moldau.client.cuts.search import CutSearch, StoredCut
 from moldau.client.model import PartitionKey, is_authorized
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.ids import uuid_text
 from moldau.security.acl import AclOperation
+from moldau.security.roles import CUT_TOPIC_PREFIX
 from moldau.streams.runtime.cuts.gate import GateCut, Offsets
 
 

@@ -10,12 +10,14 @@ from contextlib import closing, contextmanager
 import pytest
 
 from moldau import streams
+from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.pipeline.reports import Guarantee
 from moldau.client.producer.bulk_producer import BulkProducer
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
+from moldau.security.roles import role_acls
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.cuts import barrier, follower
 from moldau.streams.runtime.cuts.lookup import find_cut_topics
@@ -155,6 +157,17 @@ def test_a_cut_topic_that_may_not_be_read_is_ignored(tmp_path):
         assert find_cut_topics(team.bob, ["a"]) == []
         team.allow(f"read on topic {CUTS}")
         assert [topic.name for topic in find_cut_topics(team.bob, ["a"])] == [CUTS]
+
+
+def test_the_roles_grant_the_cuts_of_one_prefix(tmp_path):
+    with team_in(tmp_path) as team:
+        for topic in CUTS, "__moldau-cuts.db2.capture":
+            commit(team.admin, "a", cut_topic=topic)
+        create_acls(team.admin, role_acls("User:bob", {"role": "stream-program", "reads": "a", "cuts": "db"}))
+        assert [topic.name for topic in find_cut_topics(team.bob, ["a"])] == [CUTS]
+        assert "--cuts" in prepare_cut_topic(team.bob, CUTS, 1)
+        create_acls(team.admin, role_acls("User:bob", {"role": "connector", "writes": "a", "cuts": "db"}))
+        assert prepare_cut_topic(team.bob, "__moldau-cuts.db.new", 1) == ""
 
 
 def worker_on(connection, *, once):
