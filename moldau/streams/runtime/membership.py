@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing
 from typing import Any, Protocol
 
@@ -20,6 +20,7 @@ from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.model import MemberDescription
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
@@ -169,8 +170,19 @@ class GroupMembership:
         keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
         self.ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
         self.watch = PartitionWatch(self._worker.connection, engine.plan, engine.partitions)
+        # Joining would take partitions from a process that works alone, and so make its views inconsistent. A killed
+        # predecessor is still a member, and is removed only after the join.
+        if self._assignor.sole_partition is not None and not self._identity.has_predecessor:
+            self._assignor.check(self._members())
         topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+
+    def _members(self) -> Sequence[MemberDescription]:
+        """Return the group's members. If they are unknown, return none, and leave any error to the join."""
+        try:
+            return describe_group(self._worker.connection, self._app, CLASSIC).members
+        except KafkaError:
+            return []
 
     def poll(self) -> None:
         """Run rebalances and open the tasks of new partitions. Raise KafkaError if the partitions are lost."""

@@ -158,6 +158,23 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
 
 
 @pytest.mark.slow
+def test_a_consistent_process_waits_outside_the_group_of_a_default_one(tmp_path: Path, caplog) -> None:
+    with small_broker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides=QUICK)
+        make_topic(address, "words", 4)
+        with running(connection) as first:
+            produce(address)
+            wait_until(lambda: first.total == 100)
+            rebalances = first.worker.engine.clock.rebalances
+            with running(connection.with_settings({"moldau.consistent": "true"})) as second:
+                wait_until(lambda: "another value of moldau.consistent" in caplog.text)
+                assert first.worker.engine.clock.rebalances == rebalances
+                first.stopping.request()
+                wait_until(lambda: second.total == 100)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("missed", ["its expiry", "a generation"])
 def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
     missed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
