@@ -7,6 +7,9 @@ Each Kafka transaction of the connector that has records also has one record in 
 Everything that the connector has written so far is before `ends`, and nothing that it writes later is. A crash aborts
 the cut together with its records. A cut is written inside a database transaction too, with `"whole": false`. A reader
 can therefore tell an unfinished transaction from records that will never get a cut.
+
+A cut has `"rereading": true` while an incremental snapshot is due or running. Rows may then have changed without
+events, for example by a migration or a cascade, so even a whole cut may not be a state of the database.
 """
 
 from __future__ import annotations
@@ -29,11 +32,12 @@ class TopicEnds(msgspec.Struct):
     ends: list[int]
 
 
-class Cut(msgspec.Struct):
+class Cut(msgspec.Struct, omit_defaults=True):
     """The end offsets of a connector's topics at one commit. `whole` is true between two database transactions."""
 
     whole: bool
     topics: dict[str, TopicEnds]
+    rereading: bool = False
 
 
 def cut_topic(topic_prefix: str, connector: str) -> str:

@@ -52,6 +52,8 @@ class CaptureSource(SourceConnector):
 
     # A source offset has one of these fields while a transaction or a blocking snapshot is only partly written.
     unfinished_fields: ClassVar[Sequence[str]] = ()
+    # It has one of these while a table waits for an incremental snapshot, or is being read by one.
+    reread_fields: ClassVar[Sequence[str]] = ()
 
     # Maps setting names of older Debezium versions to their current names. The current name wins if both are given.
     renamed: ClassVar[Mapping[str, str]] = {
@@ -372,6 +374,10 @@ class CaptureSource(SourceConnector):
     def is_between_transactions(self, position: Position | None) -> bool:
         """Return whether the records up to a source offset are whole transactions. A snapshot counts as one."""
         return position is None or not any(field in position for field in self.unfinished_fields)
+
+    def is_rereading(self, position: Position | None) -> bool:
+        """Return whether, at a source offset, a topic may differ from its table until a snapshot has ended."""
+        return position is not None and any(field in position for field in self.reread_fields)
 
     def rewound_position(self, position: Position) -> Position:
         """Return the source offset with a flag that requests a new snapshot.

@@ -85,6 +85,12 @@ class StreamsConfig:
         at_most=LONG_MAX,
         doc="How long views wait if capture stops inside a database transaction. They then show a part of it.",
     )
+    awaits_rereads: bool = option(
+        "moldau.cuts.await.rereads",
+        False,
+        doc="Whether views wait while their capture connector must read a table again. Constant cascades in MySQL "
+        "then stop them.",
+    )
     cut_step_records: int = option(
         "moldau.cuts.step.records",
         100_000,

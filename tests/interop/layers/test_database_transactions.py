@@ -97,12 +97,14 @@ def mysql(stack):
 
 
 @pytest.mark.parametrize("start_database", [postgresql, mariadb, pytest.param(mysql, marks=pytest.mark.prove)])
-def test_a_snapshot_and_transactions_that_span_commits_appear_whole(start_database, tmp_path):
+def test_snapshots_and_transactions_that_span_commits_appear_whole(start_database, tmp_path):
     with ExitStack() as stack:
         _, schema, run, settings = start_database(stack)
         for x, name in TABLES.items():
             run(f"CREATE TABLE {name} ({x}id int PRIMARY KEY, {x}balance int)")
             run(f"INSERT INTO {name} VALUES (1, 1), (2, 1), (3, 1), (4, 1)")
+        for x in "at":
+            run(f"ALTER TABLE {TABLES[x]} ADD FOREIGN KEY ({x}id) REFERENCES pgbench_branches (bid) ON DELETE CASCADE")
         broker = stack.enter_context(chosen_on_thread(tmp_path / "broker", SETTINGS))
         connection = Connection.build(broker.bootstrap, "")
         view = stack.enter_context(closing(View(connection)))
@@ -110,13 +112,20 @@ def test_a_snapshot_and_transactions_that_span_commits_appear_whole(start_databa
             Admin(connection).create_topic(f"db.{schema}.{name}", 3, 1, {})
         app = streams.App("bank")
         app.sql(script(schema))
-        stack.enter_context(working(connection.with_settings({"commit.interval.ms": "5"}), lambda: app))
+        program = connection.with_settings({"commit.interval.ms": "5", "moldau.cuts.await.rereads": "true"})
+        stack.enter_context(working(program, lambda: app))
         worker = stack.enter_context(ConnectRig(tmp_path, connection).worker())
         worker.create({"name": "capture", **settings, "max.batch.size": "2", "transaction.boundary": "poll"})
         view.await_total(4)
         for total in range(8, 24, 4):
             run("BEGIN", *(f"UPDATE {name} SET {x}balance = {x}balance + 1" for x, name in TABLES.items()), "COMMIT")
             view.await_total(total)
+        run("DELETE FROM pgbench_branches WHERE bid = 1")  # MySQL's binlog may lack the cascade.
+        view.await_total(15)
+        if start_database is postgresql:
+            rewrites = (f"ALTER TABLE {t} ALTER {x}balance TYPE int USING {x}balance * 100" for x, t in TABLES.items())
+            run("BEGIN", *rewrites, "COMMIT")
+            view.await_total(1500)
 
 
 @pytest.mark.prove

@@ -16,6 +16,7 @@ class MySqlSource(BinlogSettings):
 
     connector_name = "mysql"
     unfinished_fields = ("event", "moldau_snapshot")
+    reread_fields = ("moldau_incremental", "moldau_cascades")
     _capture: Capture | None = None
 
     @property

@@ -17,6 +17,7 @@ class PostgresSource(PostgresSettings):
     """Captures the changes of a PostgreSQL database, with Debezium's settings and records."""
 
     unfinished_fields = ("moldau_commit", "moldau_snapshot")
+    reread_fields = ("moldau_incremental", "moldau_hidden_keys")
     _capture: Capture | None = None
 
     def start(self, positions: Positions) -> None:

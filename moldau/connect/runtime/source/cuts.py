@@ -74,6 +74,8 @@ class CutTracker:
         self.topic = topic
         self.written: set[str] = set()  # the topics that got records since the last cut; the caller adds to it
         self.was_whole: bool | None = None  # whether this run's last cut was whole; None before its first cut
+        self.is_rereading = False  # the next cut's `rereading`; the caller sets it
+        self._was_rereading = False
         self._connection = connection
         self._captured = captured
         self._reader = BulkReader(connection)
@@ -99,7 +101,7 @@ class CutTracker:
 
     def is_outdated(self, *, is_whole: bool) -> bool:
         """Return whether the next commit needs a cut."""
-        return bool(self.written) or is_whole != self.was_whole
+        return bool(self.written) or is_whole != self.was_whole or self.is_rereading != self._was_rereading
 
     def next_cut(self, acknowledged: Mapping[PartitionKey, int] | None, *, is_whole: bool) -> bytes:
         """Return the encoded cut of the open Kafka transaction, whose records must all be acknowledged.
@@ -125,7 +127,8 @@ class CutTracker:
                 self._set_end((topic, partition), offset + 1)
         self.written = set()
         self.was_whole = is_whole
-        return encode_cut(Cut(is_whole, self._topics))
+        self._was_rereading = self.is_rereading
+        return encode_cut(Cut(is_whole, self._topics, self.is_rereading))
 
     def _set_end(self, key: PartitionKey, offset: int) -> None:
         topic, partition = key

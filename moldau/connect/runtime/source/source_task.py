@@ -190,6 +190,7 @@ class SourceTask:
             captured = {self._destinations.route(source.topic(*table)) for table in source.history.captured()}
             self._is_whole = source.is_between_transactions(positions.get(source.partition))
             self._cuts = CutTracker(connection, topic, captured)
+            self._cuts.is_rereading = source.is_rereading(positions.get(source.partition))
             self._cuts.resume(knows_all_topics=self._destinations.is_exact)
 
     def _check_for_forced_promotion(self, source: SourceConnector) -> None:
@@ -385,6 +386,7 @@ class SourceTask:
         self._new[key] = (batch.partition, batch.position, value)
         if self._cuts is not None and isinstance(source, CaptureSource):
             self._is_whole = source.is_between_transactions(batch.position)
+            self._cuts.is_rereading = source.is_rereading(batch.position)
         return True
 
     def _begin(self) -> None:

@@ -14,6 +14,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.model import PartitionKey
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.security.roles import CUT_TOPIC_PREFIX
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.config import StreamsConfig
@@ -32,6 +33,8 @@ NO_CUTS = (
     f"needs read on topic {CUT_TOPIC_PREFIX}PREFIX.NAME (the role option --cuts PREFIX)"
 )
 
+REREADING = "capture must read a table again; with moldau.cuts.await.rereads=true, views wait for that"
+
 
 class CutBarrier:
     """Sits between the session's reader and its queue of fetched records. Times are wall-clock milliseconds.
@@ -41,7 +44,7 @@ class CutBarrier:
 
     def __init__(self, connection: Connection, reader: BulkReader, options: StreamsConfig, *, once: bool) -> None:
         self.problem = ""  # says that views wait for a stalled connector, or have stopped waiting
-        self.obstacles: dict[str, str] = {}  # by source topic: why it is not read from cut to cut, or "" if it is
+        self.obstacles: dict[str, str] = {}  # by source topic: why its transactions may not be whole, or ""
         self._connection = connection.with_timeout_at_most(_LOOKUP_TIMEOUT_S)
         self._reader = reader
         self._options = options
@@ -57,6 +60,7 @@ class CutBarrier:
         self._failing_since_ms: int | None = None
         # The cut topics that are ignored until they have a cut at or after an offset, with the reason.
         self._abandoned: dict[str, tuple[int, str]] = {}
+        self._warnings = LogLimiter(logger)
         self._timed_out: set[str] = set()  # the source topics whose views may show part of a transaction
 
     def gate_topics(self, topics: Collection[str]) -> None:
@@ -109,6 +113,7 @@ class CutBarrier:
             self._sort([])
         for follower in list(self._followers.values()):
             self._released += follower.release(now_ms)
+            self._report_reread(follower)
             self._check_progress(follower, now_ms)
         self._report(now_ms)
         released = self._released
@@ -209,6 +214,14 @@ class CutBarrier:
                 )
         return obstacles
 
+    def _report_reread(self, follower: CutFollower) -> None:
+        """Show the weaker guarantee while the views follow a connector's reread, and log when that begins."""
+        why = REREADING if follower.shows_reread else ""
+        if any(self.obstacles.get(source) != why for source in follower.sources):
+            self.obstacles = self.obstacles | dict.fromkeys(follower.sources, why)
+            if why:
+                self._warnings.warn("views of %s may now differ from the database: %s", _listed(follower.sources), why)
+
     def _check_progress(self, follower: CutFollower, now_ms: int) -> None:
         """Stop following a cut topic if a record has no cut, or if the wait for a transaction's end has timed out."""
         since_ms = follower.stalled_since_ms
@@ -236,8 +249,8 @@ class CutBarrier:
         problem = ""
         if stalled:
             problem = (
-                f"views of {_listed(stalled)} wait for the rest of a database transaction; check the capture "
-                f"connector. They move on after moldau.cuts.timeout.ms={self._options.cut_timeout_ms}"
+                f"views of {_listed(stalled)} wait for the rest of a database transaction or snapshot; check the "
+                f"capture connector. They move on after moldau.cuts.timeout.ms={self._options.cut_timeout_ms}"
             )
             if problem != self.problem:
                 logger.warning("%s", problem)

@@ -30,6 +30,8 @@ class CutFollower:
         self.next_offset = offset
         self.newest_ms = 0  # the timestamp of the last cut that was read
         self.is_outdated = False  # whether the connector has added or dropped one of the program's source topics
+        self.shows_reread = False  # whether views continue although the last cut was written during a reread
+        self._awaits_rereads = options.awaits_rereads
         self.stalled_since_ms: int | None = None  # since when the gate has waited without any progress
         share = options.memory_bytes // _MEMORY_SHARE // len(fed)
         partition_bytes = min(max(share, _PARTITION_BYTES_MIN), _PARTITION_BYTES_MAX)
@@ -60,6 +62,10 @@ class CutFollower:
         sources = self.topic.sources
         for record in part.records():
             cut = decode_cut(record.value)
+            if self._awaits_rereads:
+                cut.whole = cut.whole and not cut.rereading
+            else:
+                self.shows_reread = cut.rereading
             if record.offset > self.topic.newest.offset and self.topic.sources_in(cut) != sources:
                 self.is_outdated = True
             if not self.is_outdated:

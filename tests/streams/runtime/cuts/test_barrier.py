@@ -49,7 +49,7 @@ def connection(tmp_path):
         yield connection
 
 
-def commit(connection, *topics, is_whole=True, cut_topic=CUTS):
+def commit(connection, *topics, is_whole=True, cut_topic=CUTS, is_rereading=False):
     """Write one record to each topic, as capture does. Without `cut_topic`, no cut is written."""
     with closing(BulkProducer(connection, "capture", 60_000)) as producer:
         producer.open()
@@ -59,6 +59,7 @@ def commit(connection, *topics, is_whole=True, cut_topic=CUTS):
             assert not prepare_cut_topic(connection, cut_topic, 1)
             with closing(CutTracker(connection, cut_topic, ())) as cuts:
                 cuts.resume(knows_all_topics=False)
+                cuts.is_rereading = is_rereading
                 cuts.written.update(topics)
                 producer.append(cut_topic, b"", [cuts.next_cut(producer.flush(), is_whole=is_whole)])
         producer.commit()
@@ -103,6 +104,14 @@ def test_a_connector_and_a_table_that_appear_later_are_gated_from_their_first_re
         session.until(lambda count=count: 3 * count + 3 in session.states)
     assert session.states == {0, 3, 6}
     assert session.barrier.obstacles == {"a": "", "b": ""}
+
+
+def test_a_reread_is_reported_until_it_ends(connection, session):
+    commit(connection, "a", is_rereading=True)
+    session.until(lambda: 1 in session.states)
+    assert session.barrier.obstacles["a"] == barrier.REREADING
+    commit(connection)
+    session.until(lambda: not session.barrier.obstacles["a"])
 
 
 def test_full_partitions_are_paused_and_resumed_without_loss(connection, session, monkeypatch):
