@@ -36,7 +36,7 @@ from moldau.core.protocol.messages.describe_transactions import (
     TransactionState,
 )
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceResponse, TopicProduceData
-from moldau.core.protocol.partitioner import partition_of
+from moldau.core.protocol.partitioner import cached_partition_of
 
 PartitionedRecords = dict[PartitionKey, list[RecordTuple]]
 
@@ -124,7 +124,7 @@ class DirectProducer:
             if partition >= counts[topic]:
                 return None
             if partition < 0 and key is not None:
-                partition = partition_of(key, counts[topic])
+                partition = cached_partition_of(key, counts[topic]) if counts[topic] > 1 else 0
             elif partition < 0:
                 if topic not in keyless:
                     keyless[topic] = self._any_partition(topic)

@@ -7,16 +7,27 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 
 _SEED = 0x9747B28C
 _M = 0x5BD1E995
 _ALL = 0xFFFF_FFFF
 _POSITIVE = 0x7FFF_FFFF
+_CACHED_KEY_BYTES = 64
 
 
 def murmur2(data: bytes) -> int:
     """Return Kafka's 32-bit murmur2 hash as an unsigned number."""
     return _finished(_SEED ^ len(data), data)
+
+
+_cached_murmur2 = lru_cache(1 << 14)(murmur2)  # This cache takes at most 4 MB.
+
+
+def cached_partition_of(key: bytes, partitions: int) -> int:
+    """Return the partition of a key that is likely to occur again. The hashes of short keys are cached."""
+    hashed = _cached_murmur2(key) if len(key) <= _CACHED_KEY_BYTES else murmur2(key)
+    return (hashed & _POSITIVE) % partitions
 
 
 def partition_of(key: bytes, partitions: int) -> int:

@@ -119,8 +119,7 @@ class ColumnBatch:
         """Return the value of each record in the frame, in order."""
         if isinstance(self._rows, LazyValues) and len(self) < self._rows.size:
             return self._rows.decode(self.frame[ROW].to_list())
-        rows = self.rows
-        return [rows[index] for index in self.frame[ROW].to_list()]
+        return list(map(self.rows.__getitem__, self.frame.get_column(ROW).to_list()))
 
     def original_json(self) -> pl.Series | None:
         """Return the undecoded JSON of each record, or None if it was not kept."""

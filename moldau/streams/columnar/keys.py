@@ -10,14 +10,13 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.core.protocol.partitioner import murmur2, partition_of
+from moldau.core.protocol.partitioner import cached_partition_of, partition_of
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_columns
 from moldau.streams.columnar.serde import key_of
@@ -31,10 +30,8 @@ _ESCAPED = r'["\\\x00-\x1f]'  # the characters that JSON must escape
 _LOOKUP_ROWS = 4096
 _KEYS_MIN = 64  # With fewer keys than this, processing them one by one is faster.
 # Smaller batches look up the hashes of short keys in a cache, because live input repeats its keys in each stage and in
-# later commits. The cache takes at most 4 MB.
+# later commits.
 _CACHED_BATCH_KEYS = 256
-_CACHED_KEY_BYTES = 64
-_cached_hash = lru_cache(1 << 14)(murmur2)
 
 
 def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
@@ -78,12 +75,14 @@ def _may_look_like_null(keys: pl.Series) -> bool:
 
 def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     """Return the record key of each row, or null for a row that contains a null."""
-    if groups.dtypes == [pl.Int64]:
-        return integer_keys(groups.to_series())
+    if groups.width == 1:
+        column = groups.to_series()
+        if isinstance(column.dtype, pl.String | pl.Binary):
+            return column.cast(pl.Binary)
+        if isinstance(column.dtype, pl.Int64):
+            return integer_keys(column)
     if groups.height >= _KEYS_MIN and any(dtype in (pl.Date, pl.Decimal) for dtype in groups.dtypes):
-        groups = frame_of(list(map(_key_text, groups)))
-    if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
-        return groups.to_series().cast(pl.Binary)
+        return _keys_without_nulls(frame_of(list(map(_key_text, groups))))
     if groups.width > 1 and groups.height >= _KEYS_MIN and all(map(_needs_no_escapes, groups)):
         cells = ",".join('"{}"' if dtype == pl.String else "{}" for dtype in groups.dtypes)
         return groups.select(pl.format(f"[{cells}]", *map(pl.nth, range(groups.width)))).to_series().cast(pl.Binary)
@@ -148,8 +147,9 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     if partitions == 1:
         return result
     if len(keys) < _CACHED_BATCH_KEYS:
-        hashes = [_cached_hash(key) if len(key) <= _CACHED_KEY_BYTES else murmur2(key) for key in keys.to_list()]
-        return (np.array(hashes, np.int64) & 0x7FFF_FFFF) % partitions
+        listed = keys.to_list()
+        by_key = {key: cached_partition_of(key, partitions) for key in set(listed)}
+        return np.fromiter(map(by_key.__getitem__, listed), np.int64, len(listed))
     data, begins, sizes = spans_of(keys)
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)

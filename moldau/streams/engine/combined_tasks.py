@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple, cast
 
@@ -76,15 +76,19 @@ class CombinedTasks(OperatorServices):
         partitions.clear()
         for sender, frame, owners in inputs:
             numbers = repeat(owners) if isinstance(owners, int) else owners.tolist()
-            partitions.update(zip(map(convert, frame[GROUP_KEY].to_list()), numbers, strict=False))
+            partitions.update(zip(_converted(frame[GROUP_KEY], convert), numbers, strict=False))
             self._operator.add(sender, frame)
         self._operator.advance(progress, now_ms)
         return sum(rows.frame.height for rows in inputs)
 
     def _owners(self, results: pl.DataFrame) -> Owners:
         # Only the matches of a join by foreign key have unknown keys. Nothing depends on their partitions.
-        keys = map(self._combination.result_key, results[KEY].to_list())
+        keys = _converted(results[KEY], self._combination.result_key)
         return np.fromiter(map(self.routed.partitions.get, keys, repeat(self.partition)), np.int64, results.height)
+
+
+def _converted(keys: pl.Series, convert: Callable[[bytes], bytes] | None) -> Iterable[bytes]:
+    return keys.to_list() if convert is None else map(convert, keys.to_list())
 
 
 def _take(pending: deque[InputRows], most: int) -> list[InputRows]:

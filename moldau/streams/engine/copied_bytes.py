@@ -29,11 +29,13 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     that readers can find the schema. Readers ignore the header if a step has changed the bytes.
     """
     origins, topic = policy.origins, policy.source.topic
+    if origins is None:
+        return records.headers
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
     has_keys = records.keys.null_count() < len(records)
     # Keys may be copied undecoded regardless of the value format.
     copies_keys = has_keys and _has_small_id(records.keys)
-    if origins is None or not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
+    if not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
     copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
     if not copies_values and not copies_keys:

@@ -42,6 +42,7 @@ from moldau.streams.engine.stream_time import (
     TimeProgress,
     combined_progress,
 )
+from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import Stateful
@@ -80,6 +81,7 @@ class StreamEngine(EngineContext):
         self._builder = StageBuilder(self)
         self._stages: dict[str, Stage] = {}  # by topic, each after the stages that send to it
         self._sources: dict[str, SourceStage] = {}
+        self._keyed_flows: dict[str, list[tuple[str, Subtopology]]] = {}  # by topic, each with its frontier's key
         self._ranks = _topic_ranks(plan)
         self._open: set[Partition] = set()
         self._task_count = sum(partitions[topic] for topic in plan.inputs)
@@ -213,6 +215,10 @@ class StreamEngine(EngineContext):
             stage = self._builder.stage(topic)
             stages = self._stages | {topic: stage}
             self._stages = {name: stages[name] for name in sorted(stages, key=self._ranks.__getitem__)}
+            # If a topic is read both as a stream and as a table, the two have the same key. Sort the stream last, so
+            # that its progress overwrites the table's.
+            flows = sorted(self._builder.flows[topic], key=lambda flow: not flow.root.is_table)
+            self._keyed_flows[topic] = [(self._frontier_key(flow.root), flow) for flow in flows]
             if isinstance(stage, SourceStage):
                 self._sources[topic] = stage
         return self._stages[topic]
@@ -419,15 +425,11 @@ class StreamEngine(EngineContext):
 
         If `roots` is given, only these steps are included.
         """
-        flows = {flow.root: flow for flow in self._builder.flows[topic] if partition in flow.frontiers}
-        # If a topic is read both as a stream and as a table, the two would be stored under the same key. Sort the
-        # stream last, so that its progress overwrites the table's.
-        ordered = sorted(flows, key=lambda root: not root.is_table)
-        return {
-            self._frontier_key(root): flows[root].frontiers[partition]
-            for root in ordered
-            if roots is None or root in roots
-        }
+        frontiers: Frontiers = {}
+        for key, flow in self._keyed_flows.get(topic, ()):
+            if partition in flow.frontiers and (roots is None or flow.root in roots):
+                frontiers[key] = flow.frontiers[partition]
+        return frontiers
 
     def _frontier_key(self, root: Step) -> str:
         return frontier_key(self.plan.stored_name(flow_name(root)))

@@ -136,6 +136,13 @@ class StreamTime:
         self.shown = int(running[-1])
         return running if future is None else np.where(future, FUTURE, running)
 
+    def observe_past(self, timestamp: int) -> int:
+        """Do the same as `observe` for one timestamp that is not ahead of the clock."""
+        self._quiet_since_ms = None
+        self._quiet_ms = self._earlier_quiet_ms = 0
+        self.shown = max(timestamp, self.shown)
+        return self.shown
+
     def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
         """Return a mask of the records that are too far in the future, and the upper limit for the stream time."""
         clock, ahead_ms = self._clock, self._source.ahead_ms

@@ -26,16 +26,12 @@ _WINDOW_END = 9  # the size of a key's kind and window
 _HASH_BYTES = 4
 
 
-def _same(key: bytes) -> bytes:
-    return key
-
-
 class Combination(NamedTuple):
     """Says how an operator's store entries and results are traced to the keys of its input rows."""
 
     stored_key: Callable[[bytes], bytes | None]  # returns None for an entry that describes the whole partition
-    result_key: Callable[[bytes], bytes] = _same
-    input_key: Callable[[bytes], bytes] = _same  # converts an input key to the form that the other functions return
+    result_key: Callable[[bytes], bytes] | None = None  # None leaves the keys unchanged
+    input_key: Callable[[bytes], bytes] | None = None  # converts an input key to the form that the others return
     has_event_time: bool = False  # whether the operator passes on its input's progress, instead of being idle
     works_in_pieces: bool = False  # whether it may leave a part of its input for the next commit
     shared_keys: tuple[bytes, ...] = ()  # the entries that must be equal in all partitions
@@ -45,7 +41,7 @@ def combination_of(node: TopologyNode) -> Combination | None:
     """Return how an operator runs for several partitions at once, or None if each partition must run by itself."""
     match node:
         case LatestRowsNode() | TableJoinNode():
-            return Combination(_same)
+            return Combination(bytes)
         case CapturedRowsNode():
             return Combination(_captured_key, shared_keys=(REMOVALS_KEY,))
         case CurrentJoinNode() | MatchNode():
@@ -61,7 +57,7 @@ def combination_of(node: TopologyNode) -> Combination | None:
         case MergeNode(is_ordered=False):
             return Combination(lambda _: None, has_event_time=True, works_in_pieces=True)
         case OverNode(is_timed=False):
-            result_key = _same if node.limit == ("row_number", 1) else _without_rank
+            result_key = None if node.limit == ("row_number", 1) else _without_rank
             return Combination(_sorted_row_key, result_key, has_event_time=True, works_in_pieces=True)
     return None
 

@@ -193,4 +193,4 @@ def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:
             position, batches, count = upto, [], 0
         batches.append(batch)
         count += batch.count
-    yield part._replace(position=position, batches=batches)
+    yield part if len(batches) == len(part.batches) else part._replace(position=position, batches=batches)

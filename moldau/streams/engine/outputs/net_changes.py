@@ -48,6 +48,7 @@ def new_rows(batch: ColumnBatch) -> ColumnBatch:
     """Return the inserts and deletes of `net_changes`. Without deletes, omit CHANGE, so that sinks write in bulk."""
     if CHANGE not in batch.frame.columns:
         return batch
-    batch = without_old_values(batch)
-    has_deletes = (batch.frame[CHANGE].to_numpy() < 0).any()
-    return batch if has_deletes else batch.having(drop_columns(batch.frame, CHANGE))
+    kinds = batch.frame[CHANGE].to_numpy()
+    if np.count_nonzero(kinds < int(ChangeKind.UPDATE_BEFORE)):
+        return without_old_values(batch)
+    return batch.having(take_rows(drop_columns(batch.frame, CHANGE), (kinds > 0).nonzero()[0]))

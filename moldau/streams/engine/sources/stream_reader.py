@@ -47,6 +47,7 @@ from moldau.streams.engine.stream_time import StreamTime, Timestamps
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.worker.renamed_fields import sampling
 
+_FEW_PER_PARTITION = 8  # With fewer records per partition, stream times are found faster one by one.
 _LAST_MS = 1 << 61  # the highest valid timestamp; low enough that window arithmetic cannot overflow
 # Timestamps in this range are probably seconds. As seconds they are the years 2001 to 2286, and as milliseconds early
 # 1970.
@@ -216,10 +217,18 @@ class StreamReader:
                 "%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0], key=topic
             )
         numbers = row_numbers(ROW, len(keys))
-        observed = [self.times[owner].observe(timestamps[start:stop]) for owner, start, stop in runs(owners, len(keys))]
-        stream_times = observed[0] if len(observed) == 1 else np.concatenate(observed)
-        times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, stream_times)
+        times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, self._observe(owners, timestamps))
         return frame_of([keys.alias(KEY), *times, numbers, numbers.alias(ORIGIN)])
+
+    def _observe(self, owners: Owners, timestamps: Timestamps) -> Timestamps:
+        """Advance the partitions' stream times, and return the stream time at each record."""
+        if isinstance(owners, int):
+            return self.times[owners].observe(timestamps)
+        if len(owners) < _FEW_PER_PARTITION * len(self.times) and timestamps.max() <= self.flow.policy.clock.now_ms:
+            records = zip(owners.tolist(), timestamps.tolist(), strict=True)
+            return np.array([self.times[owner].observe_past(timestamp) for owner, timestamp in records], np.int64)
+        parts = runs(owners, len(owners))
+        return np.concatenate([self.times[owner].observe(timestamps[start:stop]) for owner, start, stop in parts])
 
 
 def _converter(flow: Subtopology) -> RecordConverter:
