@@ -88,8 +88,8 @@ class StreamsConfig:
     awaits_rereads: bool = option(
         "moldau.cuts.await.rereads",
         False,
-        doc="Whether views wait while their capture connector must read a table again. Constant cascades in MySQL "
-        "then stop them.",
+        doc="Whether views wait while their capture connector must read a table again. A cascade in MySQL "
+        "can then delay them by `cascade.reread.interval.ms`, and constant cascades stop them.",
     )
     cut_step_records: int = option(
         "moldau.cuts.step.records",

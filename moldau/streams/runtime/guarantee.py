@@ -8,7 +8,7 @@ from moldau.client.pipeline.reports import Consistency, Guarantee
 
 _NAMES_MAX = 5
 _LONG_STEP_MS = 2000
-_SHARED = "several processes share the partitions; with moldau.consistent=true, one process does the work"
+SEVERAL_PROCESSES = "several processes share the partitions; with moldau.consistent=true, one process does the work"
 
 
 def consistency(
@@ -25,7 +25,7 @@ def consistency(
     if not sources and not eventual_outputs:
         return None
     if not is_alone:
-        return Consistency(Guarantee.EVENTUAL, [_SHARED])
+        return Consistency(Guarantee.EVENTUAL, [SEVERAL_PROCESSES])
     exceptions = [f"{topic} is eventual, because of {step}" for topic, step in sorted(eventual_outputs.items())]
     if not sources:
         return Consistency(Guarantee.EVENTUAL, exceptions)

@@ -30,6 +30,7 @@ from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.bypassed_topics import BypassedTopics
 from moldau.streams.runtime.cuts.barrier import CutBarrier, joined_sources
 from moldau.streams.runtime.feeder import TIGHT_RECORDS, RecordFeeder
+from moldau.streams.runtime.guarantee import SEVERAL_PROCESSES
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.membership import GroupMembership
@@ -116,6 +117,7 @@ class WorkerSession:
         self.cuts = CutBarrier(connection, self._reader, options, once=worker.once)
         self.ungated: dict[str, str] = {}  # the topics whose cuts the plan cannot use, with the reason
         self._gated: set[str] = set()
+        self._was_shared = False  # whether other processes had partitions at the last check
         self._bypassed: BypassedTopics
         self._fetched_s = 0.0  # when the latest records arrived
         self._input_end: InputEnd
@@ -400,6 +402,11 @@ class WorkerSession:
 
     def _gate_sources(self) -> None:
         """Read the sources of consistent outputs from cut to cut, while this process owns all partitions."""
+        if self._gated and self.group.is_running and self.group.open:
+            is_shared = not self._engine.is_alone
+            if is_shared and not self._was_shared:
+                logger.info("views and tables are only eventually right: %s", SEVERAL_PROCESSES)
+            self._was_shared = is_shared
         self.cuts.gate_topics(self._gated if self._engine.is_alone else ())
 
     def _prepare_handover(self) -> None:

@@ -216,7 +216,7 @@ class CutBarrier:
 
     def _report_reread(self, follower: CutFollower) -> None:
         """Show the weaker guarantee while the views follow a connector's reread, and log when that begins."""
-        why = REREADING if follower.shows_reread else ""
+        why = REREADING if follower.is_rereading and not self._options.awaits_rereads else ""
         if any(self.obstacles.get(source) != why for source in follower.sources):
             self.obstacles = self.obstacles | dict.fromkeys(follower.sources, why)
             if why:
@@ -243,14 +243,17 @@ class CutBarrier:
     def _report(self, now_ms: int) -> None:
         """Update `problem`, and log the beginning of a stall."""
         stalled: set[str] = set()
+        awaited = "the rest of a database transaction; check the capture connector"
         for follower in self._followers.values():
             if follower.stalled_since_ms is not None and now_ms - follower.stalled_since_ms >= _STALL_REPORT_MS:
                 stalled |= follower.sources
+                if follower.is_rereading and self._options.awaits_rereads:
+                    awaited = "capture to read a table again, which cascade.reread.interval.ms may delay"
         problem = ""
         if stalled:
             problem = (
-                f"views of {_listed(stalled)} wait for the rest of a database transaction or snapshot; check the "
-                f"capture connector. They move on after moldau.cuts.timeout.ms={self._options.cut_timeout_ms}"
+                f"views of {_listed(stalled)} wait for {awaited}. "
+                f"They move on after moldau.cuts.timeout.ms={self._options.cut_timeout_ms}"
             )
             if problem != self.problem:
                 logger.warning("%s", problem)

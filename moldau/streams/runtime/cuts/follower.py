@@ -30,7 +30,7 @@ class CutFollower:
         self.next_offset = offset
         self.newest_ms = 0  # the timestamp of the last cut that was read
         self.is_outdated = False  # whether the connector has added or dropped one of the program's source topics
-        self.shows_reread = False  # whether views continue although the last cut was written during a reread
+        self.is_rereading = False  # whether the last cut says that a table must be read again
         self._awaits_rereads = options.awaits_rereads
         self.stalled_since_ms: int | None = None  # since when the gate has waited without any progress
         share = options.memory_bytes // _MEMORY_SHARE // len(fed)
@@ -62,10 +62,9 @@ class CutFollower:
         sources = self.topic.sources
         for record in part.records():
             cut = decode_cut(record.value)
-            if self._awaits_rereads:
-                cut.whole = cut.whole and not cut.rereading
-            else:
-                self.shows_reread = cut.rereading
+            self.is_rereading = cut.rereading
+            if cut.rereading and self._awaits_rereads:
+                cut.whole = False
             if record.offset > self.topic.newest.offset and self.topic.sources_in(cut) != sources:
                 self.is_outdated = True
             if not self.is_outdated:

@@ -68,10 +68,10 @@ def commit(connection, *topics, is_whole=True, cut_topic=CUTS, is_rereading=Fals
 class Session:
     """Counts the records that a barrier passes. `states` has the counts of its commits at cuts."""
 
-    def __init__(self, connection, reader):
+    def __init__(self, connection, reader, **options):
         reader.seek({("a", 0): 0, ("b", 0): 0})
         self.reader = reader
-        self.barrier = barrier.CutBarrier(connection, reader, StreamsConfig(), once=False)
+        self.barrier = barrier.CutBarrier(connection, reader, StreamsConfig(**options), once=False)
         self.barrier.gate_topics(["a", "b"])
         self.ahead_ms = 0
         self.count = 0
@@ -112,6 +112,17 @@ def test_a_reread_is_reported_until_it_ends(connection, session):
     assert session.barrier.obstacles["a"] == barrier.REREADING
     commit(connection)
     session.until(lambda: not session.barrier.obstacles["a"])
+
+
+def test_a_reread_is_awaited_on_request(connection, monkeypatch):
+    monkeypatch.setattr(barrier, "_STALL_REPORT_MS", 0)
+    commit(connection, "a", is_rereading=True)
+    with BulkReader(connection) as reader:
+        session = Session(connection, reader, awaits_rereads=True)
+        session.until(lambda: session.count and "to read a table again" in session.barrier.problem)
+        assert 1 not in session.states
+        commit(connection)
+        session.until(lambda: 1 in session.states)
 
 
 def test_full_partitions_are_paused_and_resumed_without_loss(connection, session, monkeypatch):
