@@ -96,8 +96,7 @@ class RunningView:
         """Give the program a phase as a backlog, and return what it uses until it is idle with the right result."""
         self.process.send_signal(signal.SIGSTOP)
         try:
-            for topic, batch in phase.batches:
-                self._produce(topic, batch)
+            self._send(phase)
             begun, cpu = time.monotonic(), cpu_seconds(self.process.pid)
         finally:
             self.process.send_signal(signal.SIGCONT)
@@ -140,6 +139,10 @@ class RunningView:
 
     def _counted_orders(self) -> int:
         return sum(row["n"] for row in self.result.rows())
+
+    def _send(self, phase: Phase) -> None:
+        for topic, batch in phase.batches:
+            self._produce(topic, batch)
 
     def _produce(self, topic: str, batch: bytes) -> None:
         if (response := produce(self.wire, Topic(topic), batch, acks=1)).error_code:
