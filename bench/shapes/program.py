@@ -41,10 +41,9 @@ _TYPES = {"struct": Payment, "dataclass": PaymentData, "exact": ExactPayment, "d
 def main(bootstrap: str, value: str) -> None:
     # The program is suspended while its backlog is written, and must keep its partitions meanwhile.
     app = App("shapes", bootstrap_servers=bootstrap, settings={"session.timeout.ms": "120000"})
+    amount = {"exact": "price", "dict": col("cents", int)}.get(value, "cents")
     paid = app.stream("payments", value=_TYPES[value]).filter(col("status") == "paid")
-    paid.group_by("region").aggregate("sums", n=count(), total=sum("price" if value == "exact" else "cents")).to(
-        "result"
-    )
+    paid.group_by("region").aggregate("sums", n=count(), total=sum(amount)).to("result")
     app.run(http="")
 
 

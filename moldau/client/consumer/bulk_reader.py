@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import repeat
+from itertools import dropwhile, repeat
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
@@ -572,7 +572,9 @@ class BulkReader:
             self.empty_at_ms.pop(key, None)
         if not data.records:
             return None
-        batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
+        batches = list(
+            dropwhile(lambda batch: batch.next_offset <= position, read_batches(data.records, cut_tail=True))
+        )
         if not batches or position >= limit:
             return None
         next_position = min(batches[-1].next_offset, limit)

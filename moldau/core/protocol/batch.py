@@ -129,7 +129,7 @@ class RecordBatch:
         self.position = position
         if self.magic != MAGIC:
             raise CorruptData(f"a batch has magic {self.magic}, not {MAGIC}")
-        if self.length < HEADER_SIZE - LENGTH_FROM or self.size > len(buffer) - position:
+        if self.length < HEADER_SIZE - LENGTH_FROM or position + LENGTH_FROM + self.length > len(buffer):
             raise CorruptData(f"a batch of length {self.length} does not fit its buffer")
 
     @property
@@ -256,16 +256,20 @@ def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True)
     An incomplete last batch raises CorruptData. `cut_tail` ignores it instead, as Fetch responses require. With
     `verify`, a wrong checksum also raises CorruptData.
     """
-    position = 0
-    while position < len(buffer):
-        rest = len(buffer) - position
-        if cut_tail and (rest < HEADER_SIZE or rest < LENGTH_FROM + HEADER.unpack_from(buffer, position)[1]):
-            return
-        batch = RecordBatch(buffer, position)
-        if verify and not batch.is_intact():
+    position, size = 0, len(buffer)
+    while position < size:
+        try:
+            batch = RecordBatch(buffer, position)
+        except CorruptData:
+            rest = size - position
+            if cut_tail and (rest < HEADER_SIZE or rest < LENGTH_FROM + HEADER.unpack_from(buffer, position)[1]):
+                return
+            raise
+        end = position + LENGTH_FROM + batch.length
+        if verify and google_crc32c.value(bytes(buffer[position + CRC_FROM : end])) != batch.crc:
             raise CorruptData(f"the checksum of the batch at offset {batch.base_offset} is wrong")
         yield batch
-        position += batch.size
+        position = end
 
 
 def build_batch(

@@ -153,6 +153,8 @@ class ColumnBatch:
         for name in missing:
             if name.startswith(RECORD_MARK):
                 column: pl.Series | None = _record_column(name, self.frame)
+            elif (field := self.value.schema.plain_name(name)) in present and not self.frame[field].dtype.is_object():
+                column = self.frame[field]
             else:
                 column = None if (cells := self.cells(name)) is None else parsed_cells(cells, self.value.schema[name])
             if column is None:

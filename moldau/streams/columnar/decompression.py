@@ -8,12 +8,13 @@ from __future__ import annotations
 import weakref
 from collections import deque
 from collections.abc import Sequence
+from itertools import accumulate
 
 import cramjam
 import numpy as np
 import numpy.typing as npt
 
-from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
+from moldau.core.protocol.batch import CODEC_MASK, HEADER_SIZE, LENGTH_FROM, RecordBatch
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, by_name, decompress
 
 Octets = npt.NDArray[np.uint8]
@@ -26,6 +27,7 @@ _FIRST_BLOCK = 7
 _BLOCK_BYTES = 1 << 16
 _STORED = 1 << 31  # This bit in a block's size field marks the block as uncompressed.
 _USUAL_RATIO = 3
+_SMALL_BYTES = 1 << 15  # Uncompressed batches below this size are joined in one call.
 _REUSED_BYTES = range(1 << 20, 40 << 20)
 
 # Keeps one large buffer for reuse. A freed buffer of this size goes back to the system, which must zero it again for
@@ -35,12 +37,18 @@ _unused: deque[Octets] = deque(maxlen=1)
 
 def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
     """Decompress batches into one buffer, and return it with each batch's end. Raise CorruptData on bad input."""
+    if batches and all(batch.length < _SMALL_BYTES and not batch.attributes & CODEC_MASK for batch in batches):
+        bodies = [
+            batch.buffer[batch.position + HEADER_SIZE : batch.position + LENGTH_FROM + batch.length]
+            for batch in batches
+        ]
+        return np.frombuffer(bytearray().join(bodies), np.uint8), list(accumulate(map(len, bodies)))
     output = _Output(sum(batch.size * (_USUAL_RATIO if batch.codec else 1) for batch in batches) + _BLOCK_BYTES)
     ends = []
     for batch in batches:
-        packed = memoryview(batch.data())[HEADER_SIZE:]
-        if batch.codec != _LZ4 or not output.append_lz4(packed):
-            output.append(decompress(batch.codec, packed) if batch.codec else packed)
+        packed, codec = batch.data()[HEADER_SIZE:], batch.codec
+        if codec != _LZ4 or not output.append_lz4(packed):
+            output.append(decompress(codec, packed) if codec else packed)
         ends.append(output.size)
     return output.finish(), ends
 

@@ -18,7 +18,7 @@ import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.computed_field import timestamp_fields
-from moldau.streams.columnar.records import ValueSpans, arrow_column, load_kernels
+from moldau.streams.columnar.records import ValueSpans, arrow_column
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expressions import Expr, fields_of
@@ -30,7 +30,7 @@ MAX_FIELDS = 60  # The kernel tracks the fields that it has seen in one 64-bit m
 # When the kernel rejects a batch, the next batches skip the kernel. This is the maximum number of such batches.
 _LONGEST_PAUSE = 64
 
-_CLASSES = (int, str, float, bool, datetime, Any)
+PARSED_CLASSES = (int, str, float, bool, datetime, Any)
 
 
 class JsonProjection:
@@ -50,7 +50,7 @@ class JsonProjection:
         as_text: Collection[str] = (),
     ) -> None:
         codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
-        kinds = dict(zip(_CLASSES, codes, strict=True))
+        kinds = dict(zip(PARSED_CLASSES, codes, strict=True))
         fields = msgspec.structs.fields(value.type)
         self._kernels = kernels
         self._columns = {name: FieldType.STR if name in as_text else value.schema[name] for name in needed}
@@ -122,17 +122,6 @@ class JsonProjection:
         return column if kind in (FieldType.INT, FieldType.STR) else column.cast(DTYPES[kind])
 
 
-def projection_of(root: Step) -> JsonProjection | None:
-    """Return a decoder for only the needed JSON fields of a source. Return None if a full decode is needed."""
-    kernels = load_kernels("json_kernels")
-    needed = needed_fields(root)
-    if kernels is None or needed is None or not _is_flat(root.value):
-        return None
-    if any(root.value.schema[name] is FieldType.ANY for name in needed):
-        return None
-    return JsonProjection(root.value, needed, kernels)
-
-
 def needed_fields(root: Step) -> list[str] | None:
     """Return the fields read by a source and its steps. Return None if whole values are needed."""
     assert isinstance(root.what, SourceNode)
@@ -141,8 +130,8 @@ def needed_fields(root: Step) -> list[str] | None:
     timed, is_text = timestamp_fields(timestamp), isinstance(timestamp, str) and schema.get(timestamp) is FieldType.STR
     if needed is None or (callable(timestamp) and not timed) or is_text:
         return None
-    needed = [name for name in (*needed, *timed) if name and not name.startswith(RECORD_MARK)]
-    return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
+    needed = [name for name in (*map(schema.plain_name, needed), *timed) if name and not name.startswith(RECORD_MARK)]
+    return list(dict.fromkeys(needed)) if schema.is_open or all(name in schema for name in needed) else None
 
 
 def passes_json(root: Step) -> bool:
@@ -177,10 +166,14 @@ def _fields_before_processors(step: Step) -> list[str] | None:
 
 def _is_flat(value: ValueType) -> bool:
     """Return whether the type is a Struct of simple fields that needs no validation beyond their types."""
-    if not value.is_struct:
+    if not value.is_struct or not has_plain_decoding(value):
         return False
-    config, fields = value.type.__struct_config__, msgspec.structs.fields(value.type)
-    plain = not (config.tag or config.array_like or config.forbid_unknown_fields)
-    if not plain or getattr(value.type, "__post_init__", None):
+    return all(without_none(field.type) in PARSED_CLASSES for field in value.fields)
+
+
+def has_plain_decoding(value: ValueType) -> bool:
+    """Return whether a Struct or a dataclass is read from a JSON object, with no checks beyond its fields' types."""
+    config = getattr(value.type, "__struct_config__", None)
+    if config is not None and (config.tag or config.array_like or config.forbid_unknown_fields):
         return False
-    return 0 < len(fields) <= MAX_FIELDS and all(without_none(field.type) in _CLASSES for field in fields)
+    return not getattr(value.type, "__post_init__", None) and 0 < len(value.fields) <= MAX_FIELDS

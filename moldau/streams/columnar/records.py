@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from importlib import import_module
 from itertools import chain
+from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -20,6 +21,7 @@ import polars as pl
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.batch import APPEND_TIME
 from moldau.streams.columnar.decompression import Octets, decompressed
 from moldau.streams.columnar.frames import constant_column, take_columns
 from moldau.streams.columnar.headers import headers_column, pack_headers
@@ -83,12 +85,9 @@ def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.
 
 
 class RecordColumns:
-    """The records of a topic, as columns.
+    """The records of a topic, as columns."""
 
-    `headers` holds the packed headers of each record, or is None if no record has headers.
-    """
-
-    __slots__ = ("_keys", "_packed", "_spans", "_values", "headers", "offsets", "timestamps")
+    __slots__ = ("_header_bytes", "_headers", "_keys", "_packed", "_spans", "_values", "offsets", "timestamps")
 
     def __init__(
         self,
@@ -97,9 +96,10 @@ class RecordColumns:
         timestamps: Numbers,
         offsets: Numbers,
         *,
-        headers: pl.Series | None = None,
+        headers: pl.Series | ValueSpans | None = None,
     ) -> None:
-        self.headers = headers
+        self._headers = headers
+        self._header_bytes: bytes | None = None
         self._keys = keys
         self._spans = values if isinstance(values, ValueSpans) else None
         self._values = None if isinstance(values, ValueSpans) else values
@@ -120,6 +120,22 @@ class RecordColumns:
     @keys.setter
     def keys(self, keys: pl.Series) -> None:
         self._keys = keys
+
+    @property
+    def headers(self) -> pl.Series | None:
+        """The packed headers of each record, or None if no record has headers."""
+        headers = self._headers
+        if isinstance(headers, ValueSpans):
+            headers = self._headers = headers.to_column()
+        return headers
+
+    def may_have_header(self, name: str) -> bool:
+        """Return False if it is certain that no record has this header. This is much faster than reading `headers`."""
+        if isinstance(self._headers, ValueSpans) and self._header_bytes is None:
+            self._header_bytes = self._headers.data.tobytes()
+        if self._header_bytes is not None:
+            return name.encode() in self._header_bytes
+        return self.headers is not None and self.headers.bin.contains(name.encode()).any()
 
     @property
     def values(self) -> Sequence[bytes | None]:
@@ -247,7 +263,7 @@ def merged_columns(parts: Sequence[FetchedPartition], *, uses_kernels: bool) -> 
 
 def record_count(part: FetchedPartition) -> int:
     """Return the number of records in the fetched batches, including any before the fetch position."""
-    return sum(batch.count for batch in part.batches)
+    return sum(map(attrgetter("count"), part.batches))
 
 
 @cache
@@ -280,20 +296,25 @@ def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[R
     """
     fetched = [batch for part in parts for batch in part.batches]
     data, ends = decompressed(fetched)
-    batches = np.empty((len(ends), 5), np.int64)
-    for at, (batch, begin, end) in enumerate(zip(fetched, [0, *ends], ends, strict=False)):
+    described: list[int] = []
+    for batch, begin, end in zip(fetched, [0, *ends], ends, strict=False):
         if not 0 <= batch.count <= end - begin:
             raise CorruptData(f"a batch of {end - begin} bytes cannot hold {batch.count} records")
-        time = (batch.max_timestamp, 0) if batch.is_append_time else (batch.base_timestamp, 1)
-        batches[at] = end, batch.count, batch.base_offset, *time
+        if batch.attributes & APPEND_TIME:
+            described += end, batch.count, batch.base_offset, batch.max_timestamp, 0
+        else:
+            described += end, batch.count, batch.base_offset, batch.base_timestamp, 1
+    batches = np.array(described, np.int64).reshape(-1, 5)
     count = int(batches[:, 1].sum())
     begins, sizes = np.empty((3, count), np.int64), np.empty((3, count), np.int64)
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
     if (corrupt := kernels.read_records(data, batches, begins, sizes, timestamps, offsets)) >= 0:
         raise CorruptData(f"a record of the batch at offset {fetched[corrupt].base_offset} is corrupt")
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
-    cells = headers.to_column() if headers.sizes.max(initial=0) > 0 else None
-    if cells is not None:
+    cells = None
+    if headers.sizes.max(initial=0) > 0:
+        copied, bounds = headers.concatenated()
+        cells = ValueSpans(copied, bounds[:-1], headers.sizes)
         # End each value with a line feed. The kernel does this only for records without headers.
         data[headers.begins] = _LINE
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)

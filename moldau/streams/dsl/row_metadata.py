@@ -47,6 +47,21 @@ def reads_source_columns(source: Step) -> bool:
     return any(_columns_read(step) & columns for step in source.next)
 
 
+def needs_headers(step: Step) -> bool:
+    """Return whether the steps after `step` may read the headers of its records, or pass them on."""
+    for following in step.next:
+        what = following.what
+        if isinstance(what, AggregationNode):
+            columns = set(what.columns)
+        elif isinstance(what, FilterNode | SelectNode | MapNode) and not needs_headers(following):
+            columns = _columns_read(following) | set(what.passed.values() if isinstance(what, SelectNode) else ())
+        else:
+            return True
+        if any(name.startswith(f"{RECORD_MARK}header") for name in columns):
+            return True
+    return False
+
+
 def stored_metadata(table: Step) -> set[str]:
     """Return the metadata columns (timestamp and headers) that a table must store with each row."""
     return metadata_read_after(table) if table.is_table and isinstance(table.what, _STORING) else set()

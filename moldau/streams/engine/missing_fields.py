@@ -71,7 +71,7 @@ class MissingFields:
         """Stop searching for the fields that occur in this input batch of `step`."""
         if step not in self._searches:
             self._searches[step] = _searches_for(step)
-        if self._searches[step] and batch.has_rows:
+        if self._searches[step]:
             values = batch.selected()
             self._searches[step] = [search for search in self._searches[step] if not search.finds(values)]
 

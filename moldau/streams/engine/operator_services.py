@@ -87,8 +87,6 @@ class OperatorServices:
         results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)], in_place=True)
         if self._passes_future:
             results = self._with_future_marked(results)
-        if isinstance(values, LazyValues) and value.schema.is_open:  # `MissingFields` inspects only decoded dicts.
-            values = values()
         batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
 
         def original(at: int) -> OriginalRecord:

@@ -25,7 +25,7 @@ def repeated_kinds(records: RecordColumns) -> dict[int, tuple[str, bytes | None]
 
     The connector marks each such record with a header. Return these headers, by record index.
     """
-    if records.headers is None:
+    if not records.may_have_header(REPEATED_HEADER) or records.headers is None:
         return {}
     candidates = records.headers.bin.contains(_NAME).arg_true()
     cells = records.headers.gather(candidates).to_list()

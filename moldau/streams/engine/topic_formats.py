@@ -24,11 +24,12 @@ from moldau.serialization.wire_format import BY_ID, ID_BYTES, ORIGIN_HEADERS, TO
 from moldau.streams.columnar.dataclass_defaults import writing_defaults
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
-from moldau.streams.columnar.projection import needed_fields, projection_of
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.projection import needed_fields
+from moldau.streams.columnar.records import SPANS_MIN, RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_guids, schema_ids
+from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
@@ -227,7 +228,9 @@ class TopicFormats:
             is_json = root.what.format == JSON and not rows.key_columns
             return rows.json_projection(needed) if is_json and needed is not None else lambda _: None
         if root.what.format == JSON and (json := projection_of(root)):
-            return lambda records: None if (spans := records.spans) is None else json.read(spans)
+            return lambda records: (
+                None if len(records) < SPANS_MIN or (spans := records.spans) is None else json.read(spans)
+            )
         is_avro = root.what.format == "avro"
         if is_avro and needed is not None and (avro := self._avro(root.what.topic, root.value, needed)):
             return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)
@@ -253,8 +256,7 @@ def _by_origin(topic: str, records: RecordColumns) -> SchemaIds:
 
     Return an empty set if no record has an origin header.
     """
-    headers = records.headers
-    if headers is None or not any(headers.bin.contains(name.encode()).any() for name in ORIGIN_HEADERS):
+    if not any(map(records.may_have_header, ORIGIN_HEADERS)) or (headers := records.headers) is None:
         return set()
     return {
         (schema_topics(topic, unpack_headers(cell), value), int.from_bytes(value[1:ID_BYTES]))

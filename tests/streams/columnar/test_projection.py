@@ -19,8 +19,9 @@ from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, col, count, sum
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.projection import JsonProjection, needed_fields, projection_of
+from moldau.streams.columnar.projection import JsonProjection, needed_fields
 from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.topology import Step
 from tests.support.scale import amount, seed_range
 
@@ -69,7 +70,7 @@ def projection() -> JsonProjection:
     views.filter(col("at") > 0).group_by("user").aggregate("sums", n=sum("at"))
     found = projection_of(views._step)
     assert found is not None
-    return found
+    return found._parsers[0]
 
 
 PROJECTION = projection()
@@ -221,7 +222,7 @@ def wide_projection() -> JsonProjection:
     values.group_by(*WIDE_FIELDS).aggregate("n", n=count())
     found = projection_of(values._step)
     assert found is not None
-    return found
+    return found._parsers[0]
 
 
 @pytest.mark.slow
@@ -296,7 +297,7 @@ def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> N
             ["é€😀".encode(), bytes([rng.choice(edges[7:]), *rng.choices(edges[:7], k=rng.randint(1, 3))])]
         )
         line = b'{"number":%s,"a_name_longer_than_a_pattern":"%s"}' % (number, b"a" * rng.randrange(40) + odd)
-        if (column := found._parse(spans(line))) is not None:
+        if (column := found._parsers[0]._parse(spans(line))) is not None:
             assert Note(*(column(name)[0] for name in Note.__struct_fields__)) == msgspec.json.decode(line, type=Note)
             taken += 1
     assert taken > 150

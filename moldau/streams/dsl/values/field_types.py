@@ -242,6 +242,12 @@ class FieldSchema(dict[str, FieldType]):
             path, declared = name, ""
         return [path] if path in self else path.split("."), declared
 
+    def plain_name(self, name: str) -> str:
+        """Return "n" for a column such as "n::int", if the field already has that type. Otherwise return `name`."""
+        field, mark, declared = name.rpartition(TYPE_MARK)
+        is_typed = bool(mark) and declared in DECLARABLE and name not in self and not self.is_open
+        return field if is_typed and self.get(field, FieldType.ANY) is not FieldType.ANY else name
+
     def at(self, path: Sequence[str]) -> FieldType:
         """Return the type of the possibly nested field at `path`. Raise ValueError if it does not exist."""
         kind = FieldType.ANY if self.is_open else FieldType.OTHER

@@ -116,7 +116,6 @@ def _raw_key(data: bytes) -> Payload:
 
 def _with_header(records: RecordColumns, name: str) -> set[int]:
     """Return the indexes of the records that have this header."""
-    headers = records.headers
-    if headers is None or not headers.bin.contains(name.encode()).any():
+    if not records.may_have_header(name) or (headers := records.headers) is None:
         return set()
     return set(last_values(headers, name).is_not_null().arg_true())

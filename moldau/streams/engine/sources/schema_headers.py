@@ -16,11 +16,9 @@ def with_schema_prefixes(records: RecordColumns, *, of_keys: bool, of_values: bo
 
     The headers are removed. Otherwise the program's output records, which have other schemas, would inherit them.
     """
-    if (headers := records.headers) is None:
-        return records
     wanted = [KEY_HEADER] * of_keys + [VALUE_HEADER] * of_values
-    names = [name for name in wanted if headers.bin.contains(name.encode()).any()]
-    if not names:
+    names = list(filter(records.may_have_header, wanted))
+    if not names or (headers := records.headers) is None:
         return records
     keys, values = records.keys, records.values
     if KEY_HEADER in names:

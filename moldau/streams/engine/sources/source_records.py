@@ -49,7 +49,7 @@ class PlainRecords:
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Decode the keys of source records, and turn JSON nulls into tombstones where needed."""
         records = framed(records, self._source)
-        if self._is_json and (self._is_table or _is_captured(records)) and records.has_value(JSON_NULL):
+        if self._is_json and records.has_value(JSON_NULL) and (self._is_table or _is_captured(records)):
             values = [None if value == JSON_NULL else value for value in records.values]
             records = RecordColumns(records.keys, values, records.timestamps, records.offsets, headers=records.headers)
         if self._read_key is None and not self._source.key_types:

@@ -22,12 +22,18 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.computed_field import ComputedField
-from moldau.streams.columnar.frames import frame_of
+from moldau.streams.columnar.frames import frame_of, take_rows
 from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.captured_tables import captured_row
-from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
+from moldau.streams.dsl.row_metadata import (
+    SOURCE_OFFSET,
+    SOURCE_PARTITION,
+    SOURCE_TIMESTAMP,
+    needs_headers,
+    reads_source_columns,
+)
 from moldau.streams.dsl.topology import SinkNode, steps
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times, to_milliseconds
@@ -72,6 +78,7 @@ class StreamReader:
         self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
         self._table_rows: dict[int, TableRows] = {}
         self._needs_source_columns = reads_source_columns(flow.root)
+        self._needs_headers = needs_headers(flow.root)
         self._warnings = warnings  # shared by all readers
         self._samples = sampling(17)  # selects the batches to check for renamed fields
 
@@ -116,8 +123,10 @@ class StreamReader:
             or self._one_by_one(owners, records, rejections)
         )
         if batch is not None:
-            if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:
-                batch.frame = batch.frame.with_columns(headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
+            headers = output_headers(records, self.flow.policy, self.flow.root.value) if self._needs_headers else None
+            if headers is not None:
+                kept = take_rows(headers.to_frame(HEADERS), batch.frame[ORIGIN].to_numpy())
+                batch.frame = batch.frame.hstack(kept)
             partitions = np.broadcast_to(np.asarray(owners, np.int64), len(records))
             if self._needs_source_columns:
                 columns = {

@@ -135,7 +135,7 @@ class ColumnProjection:
     def _starts_with_row(self, records: RecordColumns) -> bool:
         """Return whether the batch's first value looks like a row, and not like a change event."""
         try:
-            for value in filter(None, records.slice(0, 1).values):
+            for value in filter(None, records.values_at([0])):
                 self._check_fields(json_payload(value)[0])
         except UNREADABLE:
             return False
