@@ -69,7 +69,8 @@ class TopologyStep(msgspec.Struct, frozen=True):
     `kind` is source, filter, map, aggregate, join (of a stream and a table), repartition, operator or sink. `parent` is
     the index of the previous step. It is None for a source and for a step with several `inputs`. `topic` is what the
     step reads, joins or writes. `name` is the operator's name; a repartition has the name of the operator that it
-    feeds. `watermark` is the event time in ms that the step's input has reached.
+    feeds. `watermark` is the event time in ms that the step's input has reached. `seconds` is the time spent in the
+    step since the program last connected. `row_by_row` says why the step does not work on whole columns.
     """
 
     kind: str = ""
@@ -81,6 +82,8 @@ class TopologyStep(msgspec.Struct, frozen=True):
     name: str = ""
     inputs: list[int] = []
     watermark: int | None = None
+    seconds: float = 0.0
+    row_by_row: str = ""
 
 
 class ColumnOrigin(msgspec.Struct, omit_defaults=True):
@@ -231,14 +234,18 @@ def weakest_consistency(reports: Sequence[ProgramReport]) -> Consistency | None:
     return min(reported, key=lambda consistency: list(Guarantee).index(consistency.guarantee), default=None)
 
 
-def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
-    """Return a program's steps. Each step has its earliest watermark across the program's instances."""
+def combined_steps(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
+    """Return a program's steps. Each has the earliest watermark and the total time of the program's instances."""
     steps = next((report.steps for report in reports if report.steps), [])
     alike = [report.steps for report in reports if len(report.steps) == len(steps)]
-    times = ([step.watermark for step in same if step.watermark is not None] for same in zip(*alike, strict=True))
     return [
-        msgspec.structs.replace(step, watermark=min(watermarks, default=None))
-        for step, watermarks in zip(steps, times, strict=True)
+        msgspec.structs.replace(
+            same[0],
+            watermark=min((step.watermark for step in same if step.watermark is not None), default=None),
+            seconds=sum(step.seconds for step in same),
+            row_by_row=max(step.row_by_row for step in same),
+        )
+        for same in zip(*alike, strict=True)
     ]
 
 

@@ -18,7 +18,7 @@ from moldau.client.errors import NotFound
 from moldau.client.model import GroupDescription
 from moldau.client.pipeline.discovery import topics_of
 from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
-from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, TopologyStep, earliest_watermarks
+from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, TopologyStep, combined_steps
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import PipelineView, pipeline_view
 from moldau.console.monitoring.program_tables import read_table
@@ -70,13 +70,15 @@ def show_program(context: PageContext) -> Response:
     plan = next((report for report in reports if report.steps), None)
     group = view.sample.groups.get(node.group or "")
     topics = plan.inputs if plan else topics_of(group) if group else []
+    steps = combined_steps(reports)
     return context.page(
         "program.html",
         node=node,
         parts=parts,
         plan=plan,
         group=group,
-        chains=chains(earliest_watermarks(reports)),
+        chains=chains(steps),
+        total_seconds=sum(step.seconds for step in steps),
         origin=lambda at: origin(plan.steps if plan else [], at),
         processes=len(parts) + sum(report.processes - 1 for report in reports),
         inputs=[topic for topic in topics if topic not in node.internal_topics],

@@ -492,12 +492,16 @@ def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
 
 def calls_functions(step: Step) -> bool:
     """Return whether this step or a later one runs a user's function."""
-    return any(
-        (isinstance(what, MapNode) and not what.is_builtin)
-        or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
-        or (isinstance(what, AggregationNode | OperatorNode | StatelessNode) and what.calls_functions)
-        for what in (later.what for _, later in steps([step]))
-    )
+    return any(has_function(later.what) for _, later in steps([step]))
+
+
+def has_function(what: TopologyNode) -> bool:
+    """Return whether a single step runs a user's function."""
+    if isinstance(what, MapNode):
+        return not what.is_builtin
+    if isinstance(what, FilterNode):
+        return not isinstance(what.predicate, Expr)
+    return isinstance(what, AggregationNode | OperatorNode | StatelessNode) and what.calls_functions
 
 
 def fields_read_after(step: Step) -> list[str] | None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from graphlib import TopologicalSorter
 from itertools import chain, repeat
@@ -266,7 +267,12 @@ class StreamEngine(EngineContext):
             records = from_lists(keys, values, records.timestamps.tolist(), records.offsets.tolist())
         self.join_tables.prepare_lookups(topic)
         self._stages[topic].is_due = self._has_input = True
-        self._stages[topic].feed(partitions, records)
+        with self._timed(self._stages[topic]):
+            self._stages[topic].feed(partitions, records)
+
+    def _timed(self, stage: Stage) -> AbstractContextManager[None]:
+        """Return a context whose time counts for the first step of a stage."""
+        return self.clock.costs.of(stage.flows[0].root) if stage.flows else nullcontext()
 
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
         """Tell a source task that its partition was read to the end.
@@ -323,7 +329,8 @@ class StreamEngine(EngineContext):
 
     def _run(self, topic: str, stage: Stage, now_ms: int) -> None:
         self.clock.budget.begin_stage()
-        stage.commit(now_ms)
+        with self._timed(stage):
+            stage.commit(now_ms)
         backlogged = stage.backlogged()
         stage.is_due = bool(backlogged) or stage.needs_every_commit
         self._ran.append(topic)

@@ -79,6 +79,7 @@ from moldau.streams.engine.removed_rows import (
 )
 from moldau.streams.engine.retractions import SentResults
 from moldau.streams.engine.sink_writer import SinkWriter
+from moldau.streams.engine.step_costs import StepCosts
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
 
@@ -92,8 +93,13 @@ class StepRunner:
     """
 
     def __init__(
-        self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
+        self,
+        write: RecordWriter,
+        hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None],
+        formats: TopicFormats,
+        costs: StepCosts,
     ) -> None:
+        self._costs = costs
         self.sinks = SinkWriter(write, formats)
         self.owners: Owners = 0  # the partitions of the current batch's input records
         self.output: TableOutput | None = None  # If set, it collects the rows of table outputs until the commit.
@@ -146,7 +152,8 @@ class StepRunner:
             is_held = len(step.next) > 1 and (self.output is not None or any(sent.held for sent in self.sent.values()))
             needs_copy = (is_held or following is not step.next[-1]) and self._calls_functions(following)
             for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
-                self._apply(step, following, piece, rejections)
+                with self._costs.of(following):
+                    self._apply(step, following, piece, rejections)
 
     def _apply(self, step: Step, following: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass a step's output batch to the next step (`following`), and on through all later steps."""

@@ -23,6 +23,7 @@ import numpy as np
 import numpy.typing as npt
 
 from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.engine.step_costs import StepCosts
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.state.size_limit import SizeLimit
@@ -58,6 +59,7 @@ class EngineClock:
     budget: WorkBudget = field(default_factory=WorkBudget)
     user_loop: UserLoop = field(default_factory=UserLoop)
     size_limit: SizeLimit = field(default_factory=SizeLimit)
+    costs: StepCosts = field(default_factory=StepCosts)
     rebalances: int = 0
     is_replay: bool = False  # true during a rebuild
     checks_timers: bool = True  # whether this commit also runs the stages that have no new input

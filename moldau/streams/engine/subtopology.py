@@ -88,7 +88,7 @@ class Subtopology:
         self.formats = formats
         self.root = root
         self.policy = policy
-        self.runner = StepRunner(write, self._forward, formats)
+        self.runner = StepRunner(write, self._forward, formats, policy.clock.costs)
         self.sinks = self.runner.sinks
         # By partition: the time up to which the first step's results had been written at the last commit.
         self.frontiers: dict[int, Frontier] = {}
@@ -98,8 +98,8 @@ class Subtopology:
         self._progress: dict[int, TimeProgress] = {}  # the progress from which each frontier was computed
         self._newest: dict[int, int] = {}  # the highest stream time in the first step's output; empty for sources
         self._has_joins = False
-        self._targets: dict[int, Target] = {}  # by the id of their step
-        self._before_clock: set[int] = set()  # the keys of the targets that need `TimeProgress.read_ms`
+        self._targets: dict[Step, Target] = {}
+        self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`
         self._places: tuple[Timestamps, Timestamps]
         self._has_places = False
         self._topics: pl.Series | None = None
@@ -107,12 +107,12 @@ class Subtopology:
 
     def attach(self, step: Step, target: Target) -> None:
         """Send the records that reach `step` to a join, an aggregation or an operator's input."""
-        self._targets[id(step)] = target
+        self._targets[step] = target
         self._has_joins |= isinstance(target, StreamTableJoin)
         if isinstance(target, ShuffleWriter):
             self.shuffles.append(target)
         if leads_to_clock_filter(step):
-            self._before_clock.add(id(step))
+            self._before_clock.add(step)
 
     @property
     def needs_every_commit(self) -> bool:
@@ -173,8 +173,9 @@ class Subtopology:
         without_clock = progress
         if set(map(_READ_MS, progress.values())) - {UNKNOWN}:
             without_clock = {partition: TimeProgress(*time[:4]) for partition, time in progress.items()}
-        for key, target in self._targets.items():
-            target.commit(progress if key in self._before_clock else without_clock, now_ms)
+        for step, target in self._targets.items():
+            with self.policy.clock.costs.of(step):
+                target.commit(progress if step in self._before_clock else without_clock, now_ms)
 
     def _advance_frontiers(self, progress: Mapping[int, TimeProgress]) -> None:
         for partition, time in progress.items() - self._progress.items():
@@ -203,7 +204,7 @@ class Subtopology:
     def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass a batch to the join, operator or aggregation that is attached to `step`."""
         self._missing_fields.look_at(step, batch)
-        target = self._targets[id(step)]
+        target = self._targets[step]
         owners = self.runner.owners
         if isinstance(target, StreamTableJoin):
             for matched in target.matched(batch, rejections, owners):

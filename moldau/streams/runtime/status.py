@@ -23,7 +23,7 @@ from moldau.client.pipeline.reports import (
     RestoreProgress,
     TableReport,
     TopologyStep,
-    earliest_watermarks,
+    combined_steps,
     weakest_consistency,
 )
 from moldau.security.acl import AclOperation
@@ -32,6 +32,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.sent_results import calls_function
 from moldau.streams.dsl.topology import (
     REDUCED,
     WINDOW_END,
@@ -45,6 +46,7 @@ from moldau.streams.dsl.topology import (
     SinkNode,
     SourceNode,
     Step,
+    has_function,
 )
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
@@ -119,14 +121,12 @@ class ProgramStatus:
         if session is None:
             return structs.replace(self._described, errors=errors, restore=worker.edits.progress)
         waiting = NodeState.REBALANCING if session.has_run and problem is None else NodeState.STARTING
-        times = {} if worker.engine is None else worker.engine.watermarks()
         # These problems concern only some views, so the program is degraded but still running.
         view_problems = [session.cuts.problem, "" if worker.engine is None else worker.engine.output_problem]
         errors += [reported_error(text) for text in view_problems if text]
-        numbered = zip(self._described.steps, self._numbers, strict=True)
         return structs.replace(
             self._described,
-            steps=[structs.replace(step, watermark=times.get(number)) for step, number in numbered],
+            steps=self._measured_steps(),
             state=NodeState.RUNNING if session.group.is_running and problem is None else waiting,
             restore=session.group.restore_progress,
             records_in=dict(session.fed),
@@ -136,6 +136,21 @@ class ProgramStatus:
             errors=errors,
             consistency=self._consistency(),
         )
+
+    def _measured_steps(self) -> list[TopologyStep]:
+        """Return the steps with their current watermarks and costs."""
+        if (engine := self._worker.engine) is None:
+            return self._described.steps
+        times, costs = engine.watermarks(), engine.clock.costs
+        return [
+            structs.replace(
+                step,
+                watermark=times.get(number),
+                seconds=round(costs.seconds.get(number, 0.0), 6),
+                row_by_row=costs.row_by_row.get(number, step.row_by_row),
+            )
+            for step, number in zip(self._described.steps, self._numbers, strict=True)
+        ]
 
     def _consistency(self) -> Consistency | None:
         """Return the guarantee of this process, or None while it processes no partitions."""
@@ -170,7 +185,7 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
     return structs.replace(
         own,
         state=next((report.state for report in reports if report.state is not NodeState.RUNNING), NodeState.RUNNING),
-        steps=earliest_watermarks(reports),
+        steps=combined_steps(reports),
         errors=[error for report in reports for error in report.errors],
         restore=restore if restores else None,
         processes=processes,
@@ -183,7 +198,12 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
 def described(plan: ExecutionPlan) -> ProgramReport:
     """Return the static part of a program's status: its steps, tables and topics."""
     steps = [
-        structs.replace(_step(plan, step), parent=inputs[0] if len(inputs) == 1 else None, inputs=inputs)
+        structs.replace(
+            _step(plan, step),
+            parent=inputs[0] if len(inputs) == 1 else None,
+            inputs=inputs,
+            row_by_row="calls a Python function" if has_function(step.what) or calls_function(step) else "",
+        )
         for step, inputs in graph(plan)
     ]
     program = ProgramGraph(plan)

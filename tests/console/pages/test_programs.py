@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import closing
@@ -140,6 +141,12 @@ def test_a_cluster_without_programs_says_so(web: Web) -> None:
     assert "No stream program runs on this cluster" in web.get("/programs").text
     for path in ("/programs/show?program=x", "/programs/table?program=x&table=y", "/projections/show?projection=x"):
         assert web.get(path).status == 404
+
+
+def test_the_topology_shows_each_steps_share_of_the_time(alice: Web) -> None:
+    shares = re.findall(r"(\d+) % of the time", alice.get("/programs/show?program=sales").text)
+    assert len(shares) > 3
+    assert sum(map(int, shares)) == pytest.approx(100, abs=len(shares) / 2)
 
 
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:

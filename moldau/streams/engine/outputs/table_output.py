@@ -55,6 +55,9 @@ class TableOutput:
         self._new_store = new_store
         self._changes: list[tuple[ColumnBatch, Owners]] = []
         self._writes: list[_Write] = []
+        self._sink_steps = {
+            step.what: step for _, step in steps([table]) if isinstance(step.what, SinkNode | RouteNode)
+        }
         group = grouping_of(table)
         self._may_repeat = isinstance(table.what, OverNode) or bool(group and group.ttl_ms)
         # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
@@ -82,7 +85,8 @@ class TableOutput:
         """Write this commit's rows to their topics. No earlier rows may be held."""
         writes, self._writes, self._changes = self._writes, [], []
         for sink, batch, rejections, _ in _last_of_each_key(writes) if self._may_repeat else writes:
-            self._sinks.send(sink, batch, rejections, is_table=True)
+            with self._policy.clock.costs.of(self._sink_steps[sink]):
+                self._sinks.send(sink, batch, rejections, is_table=True)
 
     def hold(self) -> None:
         """Add this commit's rows to the held rows. A row that is back at its published value is no longer held."""

@@ -23,6 +23,7 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import frame_of, take_rows
+from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
@@ -112,16 +113,13 @@ class StreamReader:
             self._run(kept, converted, lambda at: original(indexes[at]))
 
     def _run(self, owners: Owners, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
-        """Decode converted records in the fastest way that works, and run the stream's steps on them."""
+        """Decode converted records, and run the stream's steps on them."""
         rejections = DroppedRecords(self.flow.policy, len(records), original)
         if next(self._samples) and not self.flow.policy.source.changes:
             for data in records.values_at([0, len(records) - 1]):
                 self.flow.formats.check_fields(self.flow.policy.source, self.flow.root.value, data)
-        batch = (
-            self._projected(owners, records)
-            or self._decoded(owners, records)
-            or self._one_by_one(owners, records, rejections)
-        )
+        with self.flow.policy.clock.costs.of(self.flow.root):
+            batch = self._batch(owners, records, rejections)
         if batch is not None:
             headers = output_headers(records, self.flow.policy, self.flow.root.value) if self._needs_headers else None
             if headers is not None:
@@ -137,6 +135,19 @@ class StreamReader:
                 batch.frame = batch.frame.hstack(pl.DataFrame(columns)[batch.frame[ORIGIN]])
             self.flow.run(batch, rejections, owners, (partitions, records.offsets))
         self.flow.sinks.flush_tombstones(rejections)
+
+    def _batch(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
+        """Decode records in the fastest way that works. For a large batch, note why that was not by column."""
+        if batch := self._projected(owners, records):
+            reason = ""
+        elif batch := self._decoded(owners, records):
+            reason = "builds an object for each value"
+        else:
+            batch = self._one_by_one(owners, records, rejections)
+            reason = "decodes each record separately, because some are null or invalid"
+        if len(records) >= ROWS_MIN:
+            self.flow.policy.clock.costs.row_by_row[self.flow.root.number] = reason
+        return batch
 
     def _without_repeats(
         self, partition: int, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]
