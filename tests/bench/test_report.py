@@ -45,13 +45,11 @@ def test_at_most_35_questions_each_have_a_row_that_measures_them():
         assert {row for row, name in figures if question.is_answered_by(row, name)} == set(question.rows), question
 
 
-def test_every_question_has_a_stored_figure_and_comparable_rows_come_from_one_commit():
+def test_every_question_has_a_stored_figure_and_all_come_from_one_commit():
     results = json.loads(report.RESULTS.read_text())
     assert tuple(report.answers(results)) == questions.QUESTIONS
     assert {result["row"] for result in results} == questions.MAIN_ROWS
-    for is_live in False, True:
-        commits = {result["commit"] for result in results if result["row"].startswith("live-") == is_live}
-        assert len(commits) == 1, "run python -m bench --save --outdated"
+    assert len({result["commit"] for result in results}) == 1, "run python -m bench --save --outdated"
 
 
 def test_the_page_has_at_most_2500_words():
