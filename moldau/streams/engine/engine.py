@@ -23,6 +23,7 @@ from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan, source_topics, task_topic
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.engine.context import EngineContext
 from moldau.streams.engine.error_handling import RecordWriter
@@ -411,7 +412,11 @@ class StreamEngine(EngineContext):
         for (name, _), table in self.tables.items():
             by_step.setdefault(self.plan.tables[name].step.number, []).append(table.progress)
         for operator in self.operators.values():
-            by_step.setdefault(operator.plan.step.number, []).append(operator.progress)
+            plan = operator.plan
+            if not isinstance(plan.what, LatestRowsNode):
+                by_step.setdefault(plan.step.number, []).append(operator.progress)
+            elif source := by_step.get(plan.inputs[0].root.number):  # A keyed table is not sent its source's time.
+                by_step[plan.step.number] = source
         times = {number: combined_progress(partitions).closing for number, partitions in by_step.items()}
         return {number: time for number, time in times.items() if 0 <= time < FUTURE}
 

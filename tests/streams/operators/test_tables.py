@@ -162,3 +162,12 @@ def test_unsupported_table_operations_are_rejected(build, message):
     app = App("app")
     with pytest.raises(ValueError, match=message):
         build(app.table("users", value=User), app.table("cities", value=City))
+
+
+def test_a_table_reports_the_watermark_of_its_source():
+    app = App("app")
+    cities = app.table("cities", value=City)
+    cities.to("out")
+    driver = TestDriver(app)
+    driver.send("cities", City(1), key="Brno", at=5000)
+    assert driver._engine.watermarks()[app.plan().operators["cities-table"].step.number] == 5000
