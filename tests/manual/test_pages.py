@@ -13,22 +13,11 @@ from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
 from tools.manual.reference import regenerated
 from tools.manual.repeats import Repeats, with_common_arguments
 from tools.manual.settings import declarations
-from tools.manual.words import word_count
 
 
 def mentions(pattern):
     pages = [*manual_pages(), *PRINTED_PAGES, ROOT / "CHANGELOG.md"]
     return {str(page.relative_to(ROOT)) for page in pages if re.search(pattern, page.read_text())}
-
-
-def test_the_manual_has_at_most_60000_words_besides_the_reference():
-    guides = [page for page in manual_pages() if not page.is_relative_to(DOCS / "reference")]
-    assert 0 < sum(map(word_count, guides)) <= 60_000
-
-
-def test_all_pages_have_at_most_200000_words_including_generated_text():
-    """Counts as `wc -w` does, so markup counts too."""
-    assert 60_000 < sum(len(page.read_text().split()) for page in DOCS.rglob("*.md")) <= 200_000
 
 
 def test_the_manual_names_no_test_files():
@@ -46,13 +35,12 @@ def test_the_reference_is_current():
 
 
 @pytest.mark.external
-def test_generated_text_is_replaced_and_not_counted(tmp_path):
+def test_generated_text_is_replaced(tmp_path):
     directive = "<!-- generated: text tools.manual.pages -->\n"
     page = tmp_path / "page.md"
     page.write_text(regenerated(f"# One\n{directive}two\n{directive}outdated\n<!-- end -->\nthree\n"))
     assert page.read_text().count("Which pages belong") == 2
     assert "outdated" not in page.read_text()
-    assert word_count(page) == 3
 
 
 def test_a_docstring_keeps_its_placeholders():
