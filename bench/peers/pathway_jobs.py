@@ -60,10 +60,36 @@ def top(groups: pw.Table, limit: int) -> pw.Table:
     return best.join(groups, best.row == groups.id).select(*pw.right)
 
 
+def placed_orders(orders: pw.Table, customers: pw.Table, *columns: str) -> pw.Table:
+    """Return the region, the amount and these columns of the orders that are not cancelled."""
+    return join(orders.filter(this.status != "cancelled"), customers, "region", "amount", *columns, customer_id="pk")
+
+
 def by_region(orders: pw.Table, customers: pw.Table) -> pw.Table:
-    placed = join(orders.filter(this.status != "cancelled"), customers, "region", "amount", customer_id="pk")
+    placed = placed_orders(orders, customers)
     total = reducers.sum if orders.typehints()["amount"] is int else decimal_sum
     return placed.groupby(this.region).reduce(this.region, n=reducers.count(), amount=total(this.amount))
+
+
+def extremes(orders: pw.Table, customers: pw.Table) -> pw.Table:
+    regions = placed_orders(orders, customers, "customer_id").groupby(this.region)
+    return regions.reduce(
+        this.region,
+        n=reducers.count(),
+        lowest=reducers.min(this.amount),
+        highest=reducers.max(this.amount),
+        buyers=reducers.count_distinct(this.customer_id),
+    )
+
+
+def top_by_region(orders: pw.Table, customers: pw.Table) -> pw.Table:
+    """Return the ten largest orders of each region. Pathway has no operator for a top-N."""
+    regions = placed_orders(orders, customers, "customer_id").groupby(this.region)
+    ranked = regions.reduce(this.region, pairs=reducers.sorted_tuple(pw.make_tuple(-this.amount, this.customer_id)))
+    places = pw.make_tuple(*(pw.make_tuple(at + 1, this.pairs.get(at)) for at in range(10)))
+    best = ranked.select(this.region, entry=places).flatten(this.entry)
+    best = best.select(this.region, place=this.entry[0], pair=this.entry[1]).filter(this.pair.is_not_none())
+    return best.select(this.region, this.place, customer_id=this.pair[1], amount=-pw.declare_type(int, this.pair[0]))
 
 
 def q1(lineitem: pw.Table) -> pw.Table:
@@ -158,7 +184,8 @@ def main(bootstrap: str, query: str, tables_json: str) -> None:
         backend = pw.persistence.Backend.filesystem(os.path.join(os.environ["XDG_STATE_HOME"], "pathway"))
         persistence = pw.persistence.Config(backend, snapshot_interval_ms=1000)
     else:
-        view = {"q1": q1, "q3": q3, "q5": q5, "q6": q6, "q10": q10}.get(query, by_region)
+        views = {"extremes": extremes, "top": top_by_region, "q1": q1, "q3": q3, "q5": q5, "q6": q6, "q10": q10}
+        view = views.get(query, by_region)
         result = view(*(read(bootstrap, *table) for table in json.loads(tables_json)))
     pw.io.kafka.write(result, producer_settings, "result")
     pw.run(monitoring_level=pw.MonitoringLevel.NONE, runtime_typechecking=False, persistence_config=persistence)

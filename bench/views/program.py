@@ -14,7 +14,7 @@ from uuid import UUID
 import msgspec
 
 from bench.views.queries import QUERIES
-from moldau.streams import App, col, count, sum
+from moldau.streams import App, Stream, Table, col, count, count_distinct, descending, max, min, row_number, sum
 
 _TYPES = {
     "BIGINT": int,
@@ -39,8 +39,22 @@ def row_class(columns: dict[str, str], key: list[str]) -> type:
     return msgspec.defstruct("Row", fields[len(key) :])
 
 
-def main(language: str, bootstrap: str, query: str, tables_json: str) -> None:
-    app, tables = App("view", bootstrap_servers=bootstrap), json.loads(tables_json)
+def by_region(placed: Table, query: str) -> Stream:
+    """Return the view that a query defines over the orders, which are joined with their customers."""
+    if query == "top":
+        order = [descending("amount"), "customer_id"]
+        rows = placed.select("region", "customer_id", "amount")
+        return rows.over("top", {"place": row_number()}, group_by="region", order_by=order, limit=("place", 10))
+    if query == "extremes":
+        columns = {"lowest": min("amount"), "highest": max("amount"), "buyers": count_distinct("customer_id")}
+    else:
+        columns = {"amount": sum("amount")}
+    return placed.group_by("region").aggregate("by-region", n=count(), **columns)
+
+
+def build(language: str, bootstrap: str, query: str, tables_json: str) -> App:
+    app = App("view", bootstrap_servers=bootstrap)
+    tables = json.loads(tables_json)
     if query == "word-count":
         words = app.stream("words", value=row_class(*tables[0][1:]))
         words.group_by("word").aggregate("counts", n=count()).to("result")
@@ -50,9 +64,9 @@ def main(language: str, bootstrap: str, query: str, tables_json: str) -> None:
     else:
         orders, customers = (app.table(name, value=row_class(*rest), changes="debezium") for name, *rest in tables)
         placed = orders.filter(col("status") != "cancelled").join(customers, on="customer_id", name="placed")
-        placed.group_by("region").aggregate("by-region", n=count(), amount=sum("amount")).to("result")
-    app.run(http="")
+        by_region(placed, query).to("result")
+    return app
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    build(*sys.argv[1:]).run(http="")

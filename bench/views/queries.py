@@ -1,9 +1,15 @@
 """The queries of the views. Moldau maintains them, and DuckDB computes their expected results."""
 
 _REVENUE = "sum(l_extendedprice * (1 - l_discount)) AS revenue"
-_BY_REGION = """
-    SELECT region, count(*) AS n, sum(amount) AS amount FROM orders JOIN customers ON customer_id = customers.pk
-    WHERE status <> 'cancelled' GROUP BY region"""
+_PLACED = "FROM orders JOIN customers ON customer_id = customers.pk WHERE status <> 'cancelled'"
+_BY_REGION = f"SELECT region, count(*) AS n, sum(amount) AS amount {_PLACED} GROUP BY region"
+_EXTREMES = f"""
+    SELECT region, count(*) AS n, min(amount) AS lowest, max(amount) AS highest, count(DISTINCT customer_id) AS buyers
+    {_PLACED} GROUP BY region"""
+_TOP = f"""
+    SELECT region, customer_id, amount,
+        row_number() OVER (PARTITION BY region ORDER BY amount DESC, customer_id) AS place
+    {_PLACED} QUALIFY place <= 10"""
 
 TPCH = {
     "q1": f"""
@@ -33,4 +39,4 @@ TPCH = {
         WHERE o_orderdate >= DATE '1993-10-01' AND o_orderdate < DATE '1994-01-01' AND l_returnflag = 'R'
         GROUP BY ALL ORDER BY revenue DESC LIMIT 20""",
 }
-QUERIES = {"orders": _BY_REGION, "wide": _BY_REGION, **TPCH}
+QUERIES = {"orders": _BY_REGION, "wide": _BY_REGION, "extremes": _EXTREMES, "top": _TOP, **TPCH}

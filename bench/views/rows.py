@@ -117,6 +117,8 @@ def view_rows() -> list[Row]:
         BesidePathway("views-orders", "orders", 300_000),
         BesidePathway("views-million-orders", "orders", 1_000_000),
         BesidePathway("views-wide", "wide", 150_000),
+        BesidePathway("views-min-max-distinct", "extremes", 150_000),
+        BesidePathway("views-top-n", "top", 150_000),
         *(BesidePathway(f"views-tpch-{query}", query, 15_000) for query in TPCH),
         *(row(language) for row in (Growth, Trickle) for language in LANGUAGES),
     ]

@@ -57,7 +57,7 @@ class _Database:
 
     def __init__(self, query: str, ends: list[int]) -> None:
         self._query = QUERIES[query]
-        self._prefix = {"orders": "", "wide": "wide_"}.get(query, "tpch_")
+        self._prefix = "tpch_" if query in TPCH else "wide_" if query == "wide" else ""
         self._log = pl.DataFrame(schema={"table": str, "op": str, "n": int, "v": int})
         self._duckdb = duckdb.connect()
         self._duckdb.execute(f"SET VARIABLE ends = {ends}; {Path(__file__).with_name('tables.sql').read_text()}")

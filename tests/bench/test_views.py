@@ -46,7 +46,7 @@ def test_the_top_rows_depend_on_the_last_order_of_each_phase():
         pytest.param("view-growth-python", "moldau", marks=pytest.mark.prove),
         *(
             pytest.param(name, side_name, marks=pytest.mark.prove)
-            for name in ("views-wide", "views-tpch-q3", "streams-word-count")
+            for name in ("views-wide", "views-min-max-distinct", "views-top-n", "views-tpch-q3", "streams-word-count")
             for side_name in ("moldau", "peer")
         ),
     ],
