@@ -10,12 +10,12 @@ from moldau.streams.columnar.batch import ROW
 from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.keys import canonical
 from moldau.streams.columnar.polars_expressions import DTYPES, checked_sum, to_polars
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.dsl.values.schema import FieldType, FieldTypes
 
-COLUMNAR_KINDS = ("count", "sum", "min", "max", "mean", "reduce")
 COUNT = "\0count"
 
 
@@ -57,11 +57,17 @@ def with_added_fields(frame: pl.DataFrame, what: AggregationNode) -> pl.DataFram
     return frame.hstack([constant_column(name, None, DTYPES[what.of.schema[name]], frame.height) for name in missing])
 
 
+def has_summary(aggregate: Aggregate) -> bool:
+    """Return whether a `Summary` computes the aggregate's partial states."""
+    return not aggregate.traits.is_columnar and aggregate.traits.algorithm is not Algorithm.REDUCE
+
+
 def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list[PartialColumn]:
     """Return the columns that hold the state of an aggregate. A mean, for example, needs a sum and a count."""
-    if aggregate.kind == "reduce":
+    algorithm = aggregate.traits.algorithm
+    if algorithm is Algorithm.REDUCE:
         return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
-    if aggregate.kind not in COLUMNAR_KINDS:
+    if has_summary(aggregate):
         return [PartialColumn(name, FieldType.BYTES, pl.lit(None, pl.Binary), "summary")]
     if aggregate.of is None and aggregate.where is None:
         return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum", COUNT)]
@@ -70,17 +76,21 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
     present = PartialColumn(
         f"{name}\0count", FieldType.INT, of.count().cast(pl.Int64), "sum", field and COUNT, counted=field
     )
-    if aggregate.kind == "count":
+    if algorithm is Algorithm.COUNT:
         return [present._replace(name=name)]
-    if aggregate.kind == "mean":
+    if algorithm is Algorithm.MEAN:
         total = of.cast(pl.Float64).sum()
         return [PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum", terms=of), present]
-    if aggregate.kind == "sum":
+    if algorithm is Algorithm.SUM:
         part = PartialColumn(name, kind, checked_sum(of, kind), "sum", field, of if kind is FieldType.FLOAT else None)
         return [part, present] if aggregate.null_if_empty else [part]
+    if algorithm is not Algorithm.EXTREME:
+        raise ValueError(f"{aggregate!r} cannot be computed in plain columns")
     if aggregate.nan_is_largest and kind is FieldType.FLOAT:
         return [PartialColumn(name, kind, of.nan_max(), "nan_max")]
-    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind, field)]
+    if aggregate.traits.is_descending:
+        return [PartialColumn(name, kind, of.max(), "max", field)]
+    return [PartialColumn(name, kind, of.min(), "min", field)]
 
 
 def merged_column(part: PartialColumn) -> pl.Expr:
@@ -109,7 +119,7 @@ def finished_column(name: str, aggregate: Aggregate, dtype: pl.DataType | None) 
     """
     if aggregate.null_if_empty:
         return pl.when(pl.col(f"{name}\0count") > 0).then(canonical(pl.col(name), dtype)).alias(name)
-    if aggregate.kind != "mean":
+    if aggregate.traits.algorithm is not Algorithm.MEAN:
         return canonical(pl.col(name), dtype).alias(name)
     total, count = canonical(pl.col(f"{name}\0sum"), pl.Float64), pl.col(f"{name}\0count")
     return pl.when(count > 0).then(total / count).otherwise(None).alias(name)

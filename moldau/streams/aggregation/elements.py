@@ -30,6 +30,7 @@ from moldau.streams.columnar.grouping import Groups
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.field_types import field_type
@@ -43,7 +44,6 @@ OFFSET = "\0offset"
 ARRIVAL = (TIME, PARTITION, OFFSET)
 
 _ARGUMENT = "\0argument"
-_EXTREMES = ("min", "max")
 _NETTED_ROWS = 64  # In a smaller batch, combining equal values costs more than encoding all of them.
 _SCALARS = ("decimal", "date", "datetime", "uuid")
 _WORST_FLOAT = b"\xff" * 8
@@ -125,8 +125,7 @@ class Arguments:
         self._field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and not self._from_columns else None
         self._of = None if aggregate.of is None or self._field else to_polars(aggregate.of, value.schema)
         self._kind = field_type(self.annotation)
-        self._takes_nan = aggregate.passes_values or "distinct" in aggregate.kind or aggregate.kind in _EXTREMES
-        self._takes_nan |= aggregate.nan_is_largest
+        self._takes_nan = aggregate.traits.takes is not Takes.NUMBERS or aggregate.nan_is_largest
 
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
         """Return the rows to aggregate. Each has passed the aggregate's filter and has a usable value."""
@@ -200,13 +199,14 @@ class Elements:
 
         Values of equal rank are ordered by the columns in `tiebreak`.
         """
-        kind = aggregate.kind
+        traits = aggregate.traits
         self._aggregate = aggregate
         self._arguments = Arguments(aggregate, value)
         self._encode, self._decode = self._arguments.codec()
-        self._descending = kind in ("last", "top", "max")
-        self._size = None if kind == "collect" else aggregate.n or 1
-        by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
+        self._descending = traits.is_descending
+        self._is_extreme = traits.algorithm is Algorithm.EXTREME
+        self._size = None if traits.algorithm is Algorithm.COLLECT else aggregate.n or 1
+        by = aggregate.by or ([aggregate.of] if self._is_extreme and aggregate.of is not None else [])
         self._by = {f"\0rank{at}": expr for at, expr in enumerate(by)}
         self._ranks = ColumnReader(self._by, value.schema)
         # The sort key may be the value itself, as in `max`. Values that tie are then identical, so they need only a
@@ -232,7 +232,7 @@ class Elements:
             if any(frame[name].null_count() for name in self._by):
                 frame = frame.drop_nulls(list(self._by))
             floats = [name for name in self._by if frame[name].dtype.is_float()]
-            if floats and self._aggregate.kind not in _EXTREMES:
+            if floats and not self._is_extreme:
                 frame = frame.filter(pl.col(name).is_not_nan() for name in floats)
         if best_only and self._size is not None:
             frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
@@ -257,11 +257,11 @@ class Elements:
         """Encode each row as sortable bytes: its sort key, a tiebreaker, its value and the length of the sort key."""
         keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
         ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
-        avoids_nan = self._aggregate.kind in _EXTREMES and not self._aggregate.nan_is_largest
+        avoids_nan = self._is_extreme and not self._aggregate.nan_is_largest
         if avoids_nan and frame.schema[_ARGUMENT].is_float():
             # As in polars, NaN is the result only if there is no other value.
             ranks = with_nans_last(ranks, frame[_ARGUMENT])
-        latest_first = self._aggregate.kind == "last"
+        latest_first = self._descending and self._aggregate.traits.ranks_by_time
         ties = [sort_keys(frame[name], descending=latest_first) for name in self._tiebreak]
         payloads = map(self._encode, self._arguments.values(frame, batch))
         sizes = map(int.to_bytes, map(len, ranks), repeat(4))
@@ -292,7 +292,7 @@ class Elements:
             for _ in range(1 if once else count)
         ]
         values = self._decode(payloads)
-        if self._aggregate.kind in _EXTREMES and values and isinstance(values[0], float):
+        if self._is_extreme and values and isinstance(values[0], float):
             return values[0] + 0.0  # Adding 0.0 turns -0.0 into 0.0.
         if self._aggregate.n is None and self._size is not None:
             return values[0] if values else None

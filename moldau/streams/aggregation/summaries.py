@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
-from typing import Any, Protocol
+from typing import Any, Protocol, assert_never
 
 import msgspec
 import numpy as np
@@ -33,6 +33,7 @@ from moldau.streams.aggregation.elements import (
 from moldau.streams.aggregation.sketches import DDSketch, HyperLogLog
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import Broken, to_json
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate, return_type
 from moldau.streams.dsl.values.field_annotations import is_plain, without_none
 from moldau.streams.dsl.values.schema import ValueType, value_type
@@ -73,13 +74,21 @@ def stored_values(table: str) -> Iterator[None]:
 
 def create_summary(aggregate: Aggregate, value: ValueType) -> Summary:
     """Create the implementation of an aggregate whose state is one mergeable byte string per group."""
-    if aggregate.accumulator is not None:
-        return Accumulation(aggregate, value)
-    if aggregate.kind == "approx_count_distinct":
-        return HyperLogLog(Arguments(aggregate, value))
-    if aggregate.kind == "approx_quantile":
-        return DDSketch(aggregate, Arguments(aggregate, value))
-    return (AllValues if aggregate.kind in ("count_distinct", "quantile") else BestElements)(aggregate, value)
+    match aggregate.traits.algorithm:
+        case Algorithm.ACCUMULATOR:
+            return Accumulation(aggregate, value)
+        case Algorithm.HYPERLOGLOG:
+            return HyperLogLog(Arguments(aggregate, value))
+        case Algorithm.DDSKETCH:
+            return DDSketch(aggregate, Arguments(aggregate, value))
+        case Algorithm.DISTINCT | Algorithm.QUANTILE:
+            return AllValues(aggregate, value)
+        case Algorithm.RANKING | Algorithm.COLLECT:
+            return BestElements(aggregate, value)
+        case Algorithm.COUNT | Algorithm.SUM | Algorithm.MEAN | Algorithm.EXTREME | Algorithm.REDUCE:
+            raise ValueError(f"{aggregate!r} has no summary")
+        case unknown:
+            assert_never(unknown)
 
 
 def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Series:

@@ -28,7 +28,7 @@ from functools import reduce
 from heapq import merge
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
 import numpy as np
 import numpy.typing as npt
@@ -55,8 +55,8 @@ from moldau.streams.columnar.frames import set_columns
 from moldau.streams.columnar.grouping import Groups
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.values.field_types import trimmed
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
@@ -135,25 +135,37 @@ class Tally(ABC):
         return ()
 
 
-def create_tally(aggregate: Aggregate, node: StoredAggregationNode) -> Tally:
-    """Create the implementation of an aggregate function that keeps its state in a keyed store."""
-    kind, value = aggregate.kind, node.aggregation.of
-    if kind == "count":
-        return CountTally(aggregate, value)
-    if kind in ("sum", "mean"):
-        return SumTally(aggregate, value)
-    if kind == "reduce":
-        return ReduceTally(aggregate, value)
-    if kind == "count_distinct" or (kind == "approx_count_distinct" and node.takes_retractions):
-        return DistinctTally(aggregate, value, is_counted=node.takes_retractions)
-    if kind == "quantile":
-        return QuantileTally(aggregate, value)
-    if kind == "accumulate":
-        return AccumulatorTally(aggregate, value)
-    if kind.startswith("approx"):
-        return SketchTally(aggregate, value)
-    tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.has_event_time else ()
-    return (CollectTally if kind == "collect" else RankingTally)(Elements(aggregate, value, tiebreak))
+def create_tally(
+    aggregate: Aggregate, value: ValueType, *, takes_retractions: bool = False, has_time: bool = True
+) -> Tally:
+    """Create the implementation of an aggregate function that keeps its state in a keyed store.
+
+    `value` is the type of the input, and `has_time` says whether the input has event time.
+    """
+    tiebreak = ARRIVAL if not takes_retractions else (TIME,) if has_time else ()
+    match aggregate.traits.algorithm:
+        case Algorithm.COUNT:
+            return CountTally(aggregate, value)
+        case Algorithm.SUM | Algorithm.MEAN:
+            return SumTally(aggregate, value)
+        case Algorithm.EXTREME | Algorithm.RANKING:
+            return RankingTally(Elements(aggregate, value, tiebreak))
+        case Algorithm.COLLECT:
+            return CollectTally(Elements(aggregate, value, tiebreak))
+        case Algorithm.DISTINCT:
+            return DistinctTally(aggregate, value, is_counted=takes_retractions)
+        case Algorithm.QUANTILE:
+            return QuantileTally(aggregate, value)
+        case Algorithm.HYPERLOGLOG if takes_retractions:  # This sketch cannot forget a value.
+            return DistinctTally(aggregate, value, is_counted=True)
+        case Algorithm.HYPERLOGLOG | Algorithm.DDSKETCH:
+            return SketchTally(aggregate, value)
+        case Algorithm.ACCUMULATOR:
+            return AccumulatorTally(aggregate, value)
+        case Algorithm.REDUCE:
+            return ReduceTally(aggregate, value)
+        case unknown:
+            assert_never(unknown)
 
 
 class CountTally(Tally):
@@ -181,7 +193,7 @@ class SumTally(Tally):
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._of = argument(aggregate, value.schema)
-        self._is_mean = aggregate.kind == "mean"
+        self._is_mean = aggregate.traits.algorithm is Algorithm.MEAN
         self._null_if_empty = self._is_mean or aggregate.null_if_empty
         self._kind = Aggregate("sum", aggregate.of).result(value.schema)
         self._family = "float" if self._is_mean else self._kind.family

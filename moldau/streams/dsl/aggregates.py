@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
+from moldau.streams.dsl.aggregate_kinds import KINDS, AggregateKind, Algorithm, Takes
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of
 from moldau.streams.dsl.values.field_annotations import annotation_of, has_plain_fields, is_plain, is_stored_field
@@ -19,7 +20,6 @@ from moldau.streams.dsl.values.field_types import PRESENCE
 from moldau.streams.dsl.values.schema import FieldType, FieldTypes, ValueType, type_of
 from moldau.worker.user_code import require_sync
 
-_PICKING = ("first", "last", "top", "bottom", "collect")  # these aggregates return values of their input
 _NUMBERS = ("int", "float", "decimal")
 
 
@@ -81,6 +81,10 @@ class Aggregate:
     null_if_empty: bool = False
     nan_is_largest: bool = False
 
+    def __post_init__(self) -> None:
+        if self.kind not in KINDS:
+            raise ValueError(f"{self.kind!r} is not a kind of aggregate; the kinds are {', '.join(KINDS)}")
+
     def __repr__(self) -> str:
         if self.function is not None:
             return f"{self.kind}({getattr(self.function, '__name__', '')})"
@@ -93,12 +97,20 @@ class Aggregate:
         return f"{self.kind}({', '.join(arguments)})"
 
     @property
+    def traits(self) -> AggregateKind:
+        """The declaration of the aggregate's kind.
+
+        For internal use.
+        """
+        return KINDS[self.kind]
+
+    @property
     def grows(self) -> bool:
         """Whether the aggregate's state has an entry for each value.
 
         For internal use.
         """
-        return self.kind in ("count_distinct", "quantile", "collect")
+        return self.traits.grows
 
     @property
     def passes_values(self) -> bool:
@@ -106,7 +118,7 @@ class Aggregate:
 
         For internal use.
         """
-        return self.kind in _PICKING or self.accumulator is not None
+        return self.traits.takes is Takes.VALUES
 
     def inferred(self, schema: FieldTypes) -> Aggregate:
         """Return a copy in which the types of untyped dict fields are inferred from their use.
@@ -119,10 +131,12 @@ class Aggregate:
         Raises:
             TypeError: The type of a field does not follow from its use.
         """
-        for expr in (self.of if self.kind in ("sum", "min", "max") else None, *self.by):
+        traits = self.traits
+        needs_type = traits.result is None and not self.passes_values
+        for expr in (self.of if needs_type else None, *self.by):
             if isinstance(expr, FieldExpr) and schema[expr.name] is FieldType.ANY:
                 raise TypeError(f"{self!r} needs the type of {expr.name!r}: give it as in col({expr.name!r}, int)")
-        wanted = PRESENCE if self.kind == "count" else "float" if self.kind.endswith(("mean", "quantile")) else ""
+        wanted = PRESENCE if traits.takes is Takes.PRESENCE else "float" if traits.result is FieldType.FLOAT else ""
         return replace(
             self,
             of=None if self.of is None else inferred(self.of, schema, wanted),
@@ -139,7 +153,7 @@ class Aggregate:
             value: The type of the input values.
         """
         if not self.passes_values:
-            return self.kind == "reduce"
+            return self.traits.takes is Takes.RECORDS
         if self.of is None:
             return not has_plain_fields(value)
         return is_stored_field(self.of, value) and not is_plain(self.value_annotation(value))
@@ -192,7 +206,8 @@ class Aggregate:
         item = self.value_annotation(value)
         if self.accumulator is not None:
             return return_type(self.accumulator, "result")
-        return item if self.n is None and self.kind != "collect" else list[item]  # type: ignore[valid-type]
+        is_list = self.n is not None or self.traits.algorithm is Algorithm.COLLECT
+        return list[item] if is_list else item  # type: ignore[valid-type]
 
     def result(self, schema: FieldTypes) -> FieldType:
         """Return the field type of a computed result.
@@ -206,16 +221,15 @@ class Aggregate:
             ValueError: A field does not exist.
             TypeError: An expression does not fit the types of its fields.
         """
+        takes = self.traits.takes
         if self.of is None or self.passes_values:
-            return FieldType.INT if self.kind == "count" else FieldType.OTHER
+            return FieldType.INT if takes is Takes.PRESENCE else FieldType.OTHER
         kind = type_of(self.of, schema)
-        if self.kind in ("sum", "mean", "quantile", "approx_quantile") and kind.family not in _NUMBERS:
+        if takes is Takes.NUMBERS and kind.family not in _NUMBERS:
             raise TypeError(f"{self!r} needs a number, not {kind.value}")
-        if self.kind != "count":
+        if takes is not Takes.PRESENCE:
             _require_ordered(self, self.of, schema)
-        if "count" in self.kind:
-            return FieldType.INT
-        return kind if self.kind in ("sum", "min", "max") else FieldType.FLOAT
+        return self.traits.result or kind
 
 
 def count(of: str | Expr | None = None, *, where: Expr | None = None) -> Aggregate:

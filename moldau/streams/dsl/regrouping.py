@@ -105,7 +105,7 @@ def _check_retractable(source: Step, what: AggregationNode) -> None:
     for column, call in what.aggregates.items():
         if call.accumulator is not None and not hasattr(call.accumulator, "retract"):
             raise ValueError(f"{name} aggregates updated results, so {column}={call!r} needs a retract method")
-        if call.kind in ("first", "last") and not source.has_event_time:
+        if call.traits.ranks_by_time and not source.has_event_time:
             raise ValueError(
                 f"{column}={call!r} needs event time, but the input of {name} has none: use top() or bottom() with by="
             )

@@ -17,10 +17,10 @@ import polars as pl
 
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.columns import (
-    COLUMNAR_KINDS,
     COUNT,
     PartialColumn,
     finished_column,
+    has_summary,
     merged_column,
     partial_columns,
 )
@@ -42,6 +42,7 @@ from moldau.streams.columnar.grouping import Groups, few_groups, first_rows, gro
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.topology import KEY_FIELD, TOTAL, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
@@ -108,16 +109,14 @@ class Aggregator:
         nothing = pl.lit(None, pl.Binary)
         self.parts += [PartialColumn(name, FieldType.BYTES, nothing, "remainder") for name in self.remainders]
         self._summaries = {
-            name: create_summary(aggregate, what.of)
-            for name, aggregate in aggregates
-            if aggregate.kind not in COLUMNAR_KINDS
+            name: create_summary(aggregate, what.of) for name, aggregate in aggregates if has_summary(aggregate)
         }
         self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
         self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
         self._format = ValueSerde(what.of)
-        sums = [name for name, aggregate in what.aggregates.items() if aggregate.kind == "sum"]
+        sums = [name for name, aggregate in what.aggregates.items() if aggregate.traits.algorithm is Algorithm.SUM]
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         self._fields = what.columns
         self._calls_functions = what.calls_functions

@@ -31,7 +31,6 @@ LAST = "\0last"
 
 _PERIOD = "\0period"
 _ROWS_MIN = 512  # smaller batches are cheaper to send than to combine
-_COMMUTATIVE = ("count", "sum", "min", "max", "mean")
 
 
 class KeyOrder(NamedTuple):
@@ -114,6 +113,6 @@ def combiner_of(node: TopologyNode, layout: ColumnLayout) -> SessionCombiner | N
         return None
     what, window = node.aggregation, node.aggregation.group.window
     assert isinstance(window, Session)
-    is_commutative = all(aggregate.kind in _COMMUTATIVE for aggregate in what.aggregates.values())
+    is_commutative = all(aggregate.traits.is_columnar for aggregate in what.aggregates.values())
     needs_records = window.by_clock or what.group.emits_each
     return SessionCombiner(what, window, layout) if is_commutative and not needs_records else None

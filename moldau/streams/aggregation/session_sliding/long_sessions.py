@@ -21,14 +21,12 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.column_layout import ColumnLayout
-from moldau.streams.aggregation.elements import Counts, Elements
+from moldau.streams.aggregation.elements import Counts
 from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts
 from moldau.streams.aggregation.session_sliding.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.summaries import decode_counts, encode_counts
-from moldau.streams.aggregation.tallies import CollectTally, DistinctTally, Multiset, QuantileTally, Tally
-from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.aggregation.tallies import CollectTally, Multiset, create_tally
 from moldau.streams.dsl.topology import AggregationNode
-from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
 # A session counts as long once its collected values exceed this size. They are then stored as separate entries.
@@ -61,7 +59,9 @@ class LongSessions:
         first = dict(enumerate(layout.first_cells or parts.names))
         self._keys = {place: first.get(place) or f"\0{place}" for place in self._names}
         self._tallies = {
-            places[name]: _tally(aggregate, what.of) for name, aggregate in what.aggregates.items() if aggregate.grows
+            places[name]: create_tally(aggregate, what.of)
+            for name, aggregate in what.aggregates.items()
+            if aggregate.grows
         }
         self.is_used = bool(self._tallies) or None in layout.cells
 
@@ -165,10 +165,3 @@ class LongSessions:
     def _multiset(self, values: StoredValues, place: int) -> Multiset:
         """Return the stored multiset of one session's values for the aggregate at position `place`."""
         return Multiset(self._store, _VALUES + values.id + place.to_bytes(2))
-
-
-def _tally(aggregate: Aggregate, value: ValueType) -> Tally:
-    """Create the `count_distinct`, `quantile` or `collect` aggregate for a session that is in a keyed store."""
-    if aggregate.kind == "count_distinct":
-        return DistinctTally(aggregate, value, is_counted=False)
-    return QuantileTally(aggregate, value) if aggregate.kind == "quantile" else CollectTally(Elements(aggregate, value))

@@ -14,6 +14,7 @@ from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
 from moldau.streams.columnar.frames import select_columns, take_rows
 from moldau.streams.columnar.grouping import find_groups, first_rows
 from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
@@ -33,7 +34,7 @@ class RankFilter:
     def __init__(self, what: AggregationNode) -> None:
         self._is_ranked = pl.any_horizontal(_is_ranked(aggregate, what) for aggregate in what.aggregates.values())
         first, *others = what.aggregates.values()
-        self._is_top = first.kind == "top"
+        self._is_top = first.traits.is_descending
         self._lead = first.by[0].name if first.n == 1 and not others and isinstance(first.by[0], FieldExpr) else None
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
@@ -67,7 +68,8 @@ def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
 
     Rows with a null rank are kept too, because a group that has only such rows still gets a result.
     """
-    (lead, *_), is_top = (to_polars(expr, what.of.schema) for expr in aggregate.by), aggregate.kind == "top"
+    lead = to_polars(aggregate.by[0], what.of.schema)
+    is_top = aggregate.traits.is_descending
     if aggregate.n == 1:
         is_ranked = lead == (lead.max() if is_top else lead.min()).over(_GROUP)
     else:
@@ -78,7 +80,7 @@ def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
 def _can_rank(aggregate: Aggregate, what: AggregationNode) -> bool:
     """Return whether the aggregate is an unfiltered top or bottom of whole rows, ranked by one integer."""
     takes_all = aggregate.of is None and aggregate.where is None and not aggregate.distinct
-    is_ranking = aggregate.kind in ("top", "bottom") and aggregate.n is not None and len(aggregate.by) == 1
+    is_ranking = aggregate.traits.algorithm is Algorithm.RANKING and aggregate.n is not None and len(aggregate.by) == 1
     return takes_all and is_ranking and type_of(aggregate.by[0], what.of.schema) is FieldType.INT
 
 

@@ -23,7 +23,7 @@ import polars as pl
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import ResultFailed
-from moldau.streams.aggregation.tallies import FINAL_AT, NEVER, Multiset, RankingTally, create_tally
+from moldau.streams.aggregation.tallies import FINAL_AT, NEVER, CollectTally, Multiset, RankingTally, create_tally
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
@@ -103,7 +103,10 @@ class StoredGroups:
         self._by_fields = [name for expr in by.values() for name in fields_of(expr)]
         self._unused = Multiset(store, b"")  # passed to the aggregates that do not access their entries
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
-        self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
+        self._tallies = [
+            create_tally(aggregate, what.of, takes_retractions=node.takes_retractions, has_time=node.has_event_time)
+            for aggregate in what.aggregates.values()
+        ]
         order = CellOrder(layout, list(what.aggregates), [None] * len(self._tallies), _STATES)
         self._numbered = [
             (_STATES + at, order.positions[at].to_bytes(2), tally) for at, tally in enumerate(self._tallies)
@@ -115,7 +118,7 @@ class StoredGroups:
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
-        self._collects = any(aggregate.kind == "collect" for aggregate in what.aggregates.values())
+        self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
 
     def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
         """Divide a batch into groups of rows that are equal in the columns `by`.

@@ -182,9 +182,11 @@ def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFuncti
         >>> driver.read("totals")[-1].json()
         {'customer': 'ann', 'cents': 50, 'total': 300, 'previous': 250}
     """
-    if not isinstance(aggregate, Aggregate) or aggregate.ties or (aggregate.kind in ("first", "last") and aggregate.n):
+    if not isinstance(aggregate, Aggregate) or aggregate.ties or (aggregate.traits.ranks_by_time and aggregate.n):
         raise ValueError(f"running takes an aggregate (except ties=, first(n=) and last(n=)), not {aggregate!r}")
-    if aggregate.kind in ("first", "last"):
-        return WindowFunction("nth_value", aggregate, frame, 1 if aggregate.kind == "first" else -1, ignores_nulls=True)
-    exact = replace(aggregate, kind=aggregate.kind.removeprefix("approx_"), error=None)
+    if aggregate.traits.ranks_by_time:
+        return WindowFunction(
+            "nth_value", aggregate, frame, -1 if aggregate.traits.is_descending else 1, ignores_nulls=True
+        )
+    exact = replace(aggregate, kind=aggregate.traits.exact or aggregate.kind, error=None)
     return WindowFunction(exact.kind, exact, frame)

@@ -27,12 +27,13 @@ from decimal import Decimal
 from functools import partial
 from itertools import accumulate
 from operator import add, itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
 from moldau.streams.aggregation.elements import interpolated, key_float
 from moldau.streams.aggregation.summaries import Accumulation, ResultFailed
 from moldau.streams.columnar.model_hooks import write_internal
 from moldau.streams.columnar.serde import to_json
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.over.functions import WindowFunction
 from moldau.streams.dsl.values.schema import FieldType, ValueType
@@ -91,19 +92,24 @@ class Fold(NamedTuple):
 def term_builder(function: WindowFunction, value: ValueType) -> Callable[[bytes, Any], Any]:
     """Return a function that computes one row's aggregate state. It takes the row's sort key and argument."""
     assert function.aggregate is not None
-    match function.kind:
-        case "count":
+    if function.kind == "nth_value":
+        return lambda _, argument: [to_json(argument, write_internal)]
+    match function.aggregate.traits.algorithm:
+        case Algorithm.COUNT:
             return lambda _key, _argument: 1
-        case "sum" | "mean":
+        case Algorithm.SUM | Algorithm.MEAN:
             return lambda _, number: [1, number]
-        case "nth_value":
-            return lambda _, argument: [to_json(argument, write_internal)]
-        case "count_distinct" | "quantile":
+        case Algorithm.DISTINCT | Algorithm.QUANTILE:
             return lambda key, _: key
-        case "accumulate":
+        case Algorithm.ACCUMULATOR:
             accumulation = Accumulation(function.aggregate, value)
             return lambda _, argument: accumulation.applied(None, [(argument, 1)])
-    return lambda key, argument: [[key, to_json(argument, write_internal)]]
+        case Algorithm.EXTREME | Algorithm.RANKING | Algorithm.COLLECT:
+            return lambda key, argument: [[key, to_json(argument, write_internal)]]
+        case Algorithm.HYPERLOGLOG | Algorithm.DDSKETCH | Algorithm.REDUCE:
+            raise ValueError(f"{function.aggregate!r} is not a window function")
+        case unknown:
+            assert_never(unknown)
 
 
 def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Exception], None]) -> Fold:
@@ -111,37 +117,46 @@ def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Ex
 
     If computing an accumulator's result raises an exception, `failed` is called and the result is null.
     """
-    kind, aggregate, n = function.kind, function.aggregate, function.n
+    aggregate = function.aggregate
     assert aggregate is not None
-    if kind == "count":
-        return Fold(add, b"%d".__mod__, b"0")
-    if kind == "sum":
-        return Fold(_added, partial(_sum, aggregate.result(value.schema)))
-    if kind == "mean":
-        return Fold(_added, lambda state: to_json(float(_ROUNDED.divide(Decimal(state[1]), state[0]))))
-    if kind == "nth_value":
+    if function.kind == "nth_value":
+        n = function.n
         kept, index = (slice(n), -1) if n > 0 else (slice(n, None), 0)
         return Fold(
             lambda left, right: (left + right)[kept], lambda state: state[index] if len(state) == abs(n) else NULL
         )
-    if kind == "accumulate":
-        accumulation = Accumulation(aggregate, value)
-        return Fold(lambda *states: accumulation.merge(states), partial(_accumulated, accumulation, failed), None)
-    if aggregate.n is None:
-        return Fold(lambda left, right: left if left[0][0] <= right[0][0] else right, lambda state: state[0][1])
-    return Fold(
-        lambda left, right: sorted(left + right, key=itemgetter(0))[: aggregate.n],
-        lambda state: json_array(text for _, text in state),
-        b"[]",
-    )
+    match aggregate.traits.algorithm:
+        case Algorithm.COUNT:
+            return Fold(add, b"%d".__mod__, b"0")
+        case Algorithm.SUM:
+            return Fold(_added, partial(_sum, aggregate.result(value.schema)))
+        case Algorithm.MEAN:
+            return Fold(_added, lambda state: to_json(float(_ROUNDED.divide(Decimal(state[1]), state[0]))))
+        case Algorithm.ACCUMULATOR:
+            accumulation = Accumulation(aggregate, value)
+            return Fold(lambda *states: accumulation.merge(states), partial(_accumulated, accumulation, failed), None)
+        case Algorithm.EXTREME:
+            return Fold(lambda left, right: left if left[0][0] <= right[0][0] else right, lambda state: state[0][1])
+        case Algorithm.RANKING:
+            return Fold(
+                lambda left, right: sorted(left + right, key=itemgetter(0))[: aggregate.n],
+                lambda state: json_array(text for _, text in state),
+                b"[]",
+            )
+    raise ValueError(f"{aggregate!r} has no small state")
 
 
 def from_all_terms(aggregate: Aggregate, terms: Sequence[Any], frames: Iterable[Sequence[Span]]) -> Iterator[bytes]:
     """Yield each frame's result for collect, count_distinct or quantile, which need all values of the frame."""
-    if aggregate.kind == "collect":
-        return _collected(terms, frames, distinct=aggregate.distinct)
-    moves = _moves(terms, frames)
-    return _distinct_counts(moves) if aggregate.q is None else _quantiles(moves, aggregate.q)
+    match aggregate.traits.algorithm:
+        case Algorithm.COLLECT:
+            return _collected(terms, frames, distinct=aggregate.distinct)
+        case Algorithm.DISTINCT:
+            return _distinct_counts(_moves(terms, frames))
+        case Algorithm.QUANTILE:
+            assert aggregate.q is not None
+            return _quantiles(_moves(terms, frames), aggregate.q)
+    raise ValueError(f"{aggregate!r} is not computed from all values of a frame")
 
 
 def _collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distinct: bool) -> Iterator[bytes]:

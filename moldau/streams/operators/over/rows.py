@@ -22,6 +22,7 @@ from moldau.streams.columnar.batch import TIME, numbered_batch
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.over.functions import WindowFunction
 from moldau.streams.dsl.over.step import OverNode
@@ -99,17 +100,19 @@ class RowBuilder:
 
         The module `folds` describes these states.
         """
-        kind, aggregate = function.kind, function.aggregate
+        aggregate = function.aggregate
         if aggregate is None:
             return [None] * frame.height
         arguments = self._arguments(aggregate, frame, values)
-        ranked = [aggregate.of] if kind in ("min", "max", "count_distinct", "quantile") else aggregate.by
+        traits = aggregate.traits
+        is_quantile = traits.algorithm is Algorithm.QUANTILE
+        ranked = [aggregate.of] if is_quantile or traits.takes is Takes.COMPARABLES else aggregate.by
         columns = [self._column(frame, expr) for expr in ranked if expr is not None]
-        columns = [column.cast(pl.Float64) for column in columns] if kind == "quantile" else columns
-        keys = _joined([order_keys(column, descending=kind in ("max", "top")) for column in columns], frame.height)
+        columns = [column.cast(pl.Float64) for column in columns] if is_quantile else columns
+        keys = _joined([order_keys(column, descending=traits.is_descending) for column in columns], frame.height)
         conditions = [column.is_not_null().to_list() for column in columns]
         conditions += [] if aggregate.where is None else [self._column(frame, aggregate.where).to_list()]
-        if kind != "nth_value" or function.ignores_nulls:
+        if function.kind != "nth_value" or function.ignores_nulls:
             conditions.append([argument is not None for argument in arguments])
         term = term_builder(function, self._node.of)
         return [
