@@ -34,6 +34,7 @@ from bench.live.rows import live_rows
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.mirror import MirrorCatchUp
+from bench.ordinary_load import ordinary_rows
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
@@ -134,6 +135,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         PythonConsume(backoff_ms=10),
         *many_topics_rows(),
         *transactional_rows(),
+        *ordinary_rows(),
         *share_rows(),
         *side_by_side_rows(),
         *eventstore_rows(),

@@ -16,6 +16,7 @@ from bench.sides import PARTITIONS, Side, run_program
 
 STATE_TOPIC = "__transaction_state"
 RECORDS = 100  # in each transaction
+WIDE_PARTITIONS = 48
 
 
 def set_mode(side: Side, mode: str) -> None:
@@ -85,6 +86,43 @@ class Transactions:
         )
 
 
+class WideTransactions:
+    """Compares synced transactions that write the same records to 48 partitions and to a single one."""
+
+    name = f"transactions-{WIDE_PARTITIONS}-partitions"
+    own_brokers = False
+    figures = (
+        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: p50", "us", "synced"),
+        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: broker CPU for each", "us", "synced"),
+        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: p50 over that on one partition", "times", "synced"),
+    )
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        set_mode(side, "synced")
+        side.make_topic(self.name, WIDE_PARTITIONS, "synced")
+        self._run(side, WIDE_PARTITIONS, scale.warm_up_seconds)
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        narrow = self._run(side, 1, scale.seconds)
+        with side.usage() as used:
+            wide = self._run(side, WIDE_PARTITIONS, scale.seconds)
+        values = wide["p50_us"], used.cpu_seconds / wide["transactions"] * 1e6, wide["p50_us"] / narrow["p50_us"]
+        return Measured(dict(zip(self.figures, values, strict=True)), used)
+
+    def _run(self, side: Side, width: int, seconds: float) -> dict[str, float]:
+        return run_program(
+            "transactions",
+            host=side.broker.host,
+            port=side.broker.port,
+            topic=self.name,
+            partitions=WIDE_PARTITIONS,
+            width=width,
+            connections=1,
+            records=2 * WIDE_PARTITIONS // width,
+            seconds=seconds,
+        )
+
+
 @dataclass(slots=True)
 class StableConsume:
     """Consumers with read_committed read at once what transactions left in one partition; it is in the page cache."""
@@ -134,5 +172,6 @@ def transactional_rows() -> list[Row]:
         Transactions(10, "page-cache"),
         Transactions(1, "synced"),
         Transactions(10, "synced"),
+        WideTransactions(),
         StableConsume(10),
     ]

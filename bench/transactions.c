@@ -1,8 +1,9 @@
-/* Transactions in a closed loop: each connection has a transactional id, writes one batch, commits, and goes on.
+/* Transactions in a closed loop: each connection has a transactional id, writes its batches, commits, and goes on.
  *
  *   transactions --port P --topic T [--host 127.0.0.1] [--partitions 1] [--connections 10] [--records 100] [--size 100]
- *                [--seconds 5] [--transactions 0]
+ *                [--seconds 5] [--transactions 0] [--width 1]
  *
+ * A transaction writes one batch of `--records` to each of `--width` partitions, in one request.
  * It speaks the protocol of KIP-890: Produce 12 brings the partition into the transaction, EndTxn 5 gives the next epoch.
  * `--transactions` ends after so many instead of after a time. What the broker wants to have again is sent again at once.
  * Prints one JSON object: transactions, their rate, and the time from the first byte of one to the answer to its end.
@@ -12,6 +13,7 @@
 
 #include <sys/epoll.h>
 
+enum { WIDTH_MAX = 100 }; /* the response must fit into ANSWER_ROOM */
 enum { ANSWER_ROOM = 4096, PRODUCE = 0, INIT_PRODUCER_ID = 22, END_TRANSACTION = 26, PRODUCER_AT = 43, TRANSACTIONAL = 0x10 };
 
 typedef struct {
@@ -22,8 +24,9 @@ typedef struct {
     int epoch;
     uint64_t begun_ns;
     char name[128];
-    Buffer frame; /* the Produce request; its batch starts at `batch` */
-    size_t batch, batch_size;
+    Buffer frame; /* the Produce request; its batches start at `batches` */
+    size_t batches[WIDTH_MAX], batch_size;
+    int width;
     size_t got;
     uint8_t answer[ANSWER_ROOM];
 } Producer;
@@ -57,7 +60,7 @@ static void put_records(Buffer *b, int count, size_t size) {
     patch_int(b->at + start + 8, (int64_t)(b->size - start - 12), 4);
 }
 
-static void make_frame(Producer *p, const char *topic, int partition, int records, size_t size) {
+static void make_frame(Producer *p, const char *topic, int first, int partitions, int records, size_t size) {
     Buffer batch = {0}, *b = &p->frame;
     put_records(&batch, records, size);
     put_header(b, PRODUCE, 12);
@@ -66,13 +69,15 @@ static void make_frame(Producer *p, const char *topic, int partition, int record
     put_int(b, 30000, 4);
     put_uvarint(b, 2);
     put_compact(b, topic);
-    put_uvarint(b, 2);
-    put_int(b, partition, 4);
-    put_uvarint(b, batch.size + 1);
-    p->batch = b->size;
+    put_uvarint(b, (uint64_t)p->width + 1);
     p->batch_size = batch.size;
-    put(b, batch.at, batch.size);
-    put_uvarint(b, 0);
+    for (int i = 0; i < p->width; i++) {
+        put_int(b, (first + i) % partitions, 4);
+        put_uvarint(b, batch.size + 1);
+        p->batches[i] = b->size;
+        put(b, batch.at, batch.size);
+        put_uvarint(b, 0);
+    }
     put_uvarint(b, 0);
     put_uvarint(b, 0);
     free(batch.at);
@@ -103,11 +108,12 @@ static void init(Producer *p) {
 }
 
 static void begin(Producer *p) {
-    uint8_t *batch = p->frame.at + p->batch;
+    uint8_t *batch = p->frame.at + p->batches[0];
     patch_int(batch + PRODUCER_AT, p->producer_id, 8);
     patch_int(batch + PRODUCER_AT + 8, p->epoch, 2);
     patch_int(batch + PRODUCER_AT + 10, 0, 4); /* each epoch begins at sequence 0 */
     patch_int(batch + 17, crc32c(batch + 21, p->batch_size - 21), 4);
+    for (int i = 1; i < p->width; i++) memcpy(p->frame.at + p->batches[i], batch, p->batch_size);
     p->begun_ns = now_ns();
     ask(p, &p->frame, PRODUCE);
 }
@@ -145,7 +151,7 @@ static int passes(int error) { return error == 14 || error == 15 || error == 16 
 /* Goes on with what was answered. 1: a transaction is over, and the next one begun; -1: asked again. */
 static int go_on(Producer *p) {
     const uint8_t *body = p->answer + 4 + 4 + 1 + 4; /* size, correlation id, tags, throttle time */
-    int error = p->asked == PRODUCE ? produce_error(9, p->answer + 4, 1) : (int)get_int(body, 2);
+    int error = p->asked == PRODUCE ? produce_error(9, p->answer + 4, p->width) : (int)get_int(body, 2);
     if (error && !passes(error)) {
         fprintf(stderr, "error %d in an answer to request %d\n", error, p->asked);
         exit(2);
@@ -175,13 +181,16 @@ int main(int argc, char **argv) {
     size_t size = (size_t)atol(option(argc, argv, "size", "100"));
     double seconds = atof(option(argc, argv, "seconds", "5"));
     size_t wanted = (size_t)atol(option(argc, argv, "transactions", "0"));
+    int width = atoi(option(argc, argv, "width", "1"));
+    if (width < 1 || width > partitions || width > WIDTH_MAX) die("--width must be from 1 to --partitions, and at most 100");
 
     Producer *all = calloc((size_t)connections, sizeof *all);
     int poll = epoll_create1(EPOLL_CLOEXEC);
     for (int i = 0; i < connections; i++) {
         Producer *p = &all[i];
         snprintf(p->name, sizeof p->name, "%.100s-%d", topic, i);
-        make_frame(p, topic, i % partitions, records, size);
+        p->width = width;
+        make_frame(p, topic, i, partitions, records, size);
         p->fd = connect_to(host, port);
         struct epoll_event want = {.events = EPOLLIN, .data.ptr = p};
         if (epoll_ctl(poll, EPOLL_CTL_ADD, p->fd, &want) != 0) die("epoll_ctl");
