@@ -9,10 +9,10 @@ Invariant: synced_offset <= written_offset <= end_offset, and each is a batch bo
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import google_crc32c
+import msgspec
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
@@ -71,8 +71,7 @@ _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
 
 
-@dataclass(slots=True)  # not a named tuple, because every write builds one and a dataclass is faster
-class LastWrite:
+class LastWrite(msgspec.Struct):  # every write builds one, and this is the fastest kind of class to build
     """The last write, if it was small. Followers that are caught up fetch it without a file read."""
 
     log: PartitionLog

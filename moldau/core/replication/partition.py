@@ -340,9 +340,11 @@ class Partition(LocalReplica):
         if self.guarded and self.under_min_isr:
             raise KafkaError(_NOT_ENOUGH.code, _NOT_ENOUGH.message)
         result = self.appends.append(batch, self.leader_epoch, internal=True)
-        if isinstance(result, Refusal):
-            raise KafkaError(result.code, result.message)
-        return result.base_offset if isinstance(result, DuplicateBatch) else result
+        if isinstance(result, int):
+            return result
+        if isinstance(result, DuplicateBatch):
+            return result.base_offset
+        raise KafkaError(result.code, result.message)
 
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
         """Call `then` with NONE once everything below `end_offset` is committed, or with an error."""

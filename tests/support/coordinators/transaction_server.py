@@ -57,7 +57,9 @@ class TransactionServer:
         image = _since(IMAGE, self._starts)
         writer = TxnMarkerWriter(self.replicas, self.groups, clock, lambda: image, self._soon)
         ids = ProducerIdManager(self._allocate)
-        self.transactions = TransactionCoordinator(TransactionConfig(), clock, self._soon, ids.next, writer.write)
+        self.transactions = TransactionCoordinator(
+            TransactionConfig(), clock, self._soon, ids.next, writer.write, writer.order
+        )
         self.replicas.on_became_leader = self._led
         self.groups.on_image(image, EMPTY)
         self.transactions.on_image(image)

@@ -21,7 +21,7 @@ from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
-from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarkerSender, WriteMarker
+from moldau.core.coordinators.transaction.markers import MarkerOrder, MarkerWaiter, TxnMarkerSender, WriteMarker
 from moldau.core.coordinators.transaction.shard import PreparedTransaction, RetryWith, TransactionShard
 from moldau.core.coordinators.transaction.state_machine import (
     NO_EPOCH,
@@ -56,6 +56,7 @@ class TransactionCoordinator:
         call_soon: Callable[[Callable[[], None]], object],
         next_id: Callable[[], Pending[int | Refusal]],
         write: WriteMarker,
+        order: MarkerOrder | None = None,
     ) -> None:
         """Create a coordinator that leads no partitions yet.
 
@@ -66,7 +67,7 @@ class TransactionCoordinator:
         self._next_id = next_id
         self._clock = clock
         self._logs: dict[int, TransactionShardLog] = {}
-        self._markers = TxnMarkerSender(write, self._ended, self._epoch_of)
+        self._markers = TxnMarkerSender(write, self._ended, self._epoch_of, order)
         # An `end` call must wait for the unfinished `add` calls of its transactional id. The next two fields count
         # these `add` calls and queue the `end` calls.
         self._pending_adds: Counter[str] = Counter()

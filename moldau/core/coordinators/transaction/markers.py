@@ -2,6 +2,9 @@
 
 Failed writes are retried at the next tick. A transaction is complete once every partition has its marker, and requests
 can wait for its completion. The caller supplies the function that writes a marker.
+
+Many partitions of a stream program's transaction are changelogs, which nobody reads. Their markers are written after
+the others are committed, so that consumers do not wait for them. The decision is already durable, so any order is safe.
 """
 
 from __future__ import annotations
@@ -29,6 +32,15 @@ class TxnMarker(NamedTuple):
 
 # Writes a marker to a partition; completes with NONE once it is committed there.
 WriteMarker = Callable[[TopicPartition, TxnMarker], Pending[ErrorCode]]
+# Selects the partitions of a transaction whose markers are written after the others.
+SelectPostponed = Callable[[frozenset[TopicPartition]], list[TopicPartition]]
+
+
+class MarkerOrder(NamedTuple):
+    """Says which markers are postponed, and how to schedule them on the event loop."""
+
+    select_postponed: SelectPostponed
+    call_soon: Callable[[Callable[[], None]], object]
 
 
 class MarkerWaiter(NamedTuple):
@@ -41,12 +53,13 @@ class MarkerWaiter(NamedTuple):
 class _PendingMarkers:
     """A prepared transaction whose markers are being written."""
 
-    __slots__ = ("failed", "prepared", "unwritten", "waiters")
+    __slots__ = ("failed", "postponed", "prepared", "unwritten", "waiters")
 
     def __init__(self, prepared: PreparedTransaction) -> None:
         self.prepared = prepared
         self.unwritten = set(prepared.partitions)
         self.failed: list[TopicPartition] = []  # to be tried again
+        self.postponed: list[TopicPartition] = []  # to be written after the others, or at the next tick
         self.waiters: list[MarkerWaiter] = []
 
 
@@ -60,13 +73,18 @@ class TxnMarkerSender:
     partitions reject markers with an old epoch, and the epoch can rise while markers are outstanding.
     """
 
-    __slots__ = ("_done", "_ends", "_epoch_of", "_write")
+    __slots__ = ("_done", "_ends", "_epoch_of", "_order", "_write")
 
     def __init__(
-        self, write: WriteMarker, done: Callable[[PreparedTransaction], bool], epoch_of: Callable[[str], int]
+        self,
+        write: WriteMarker,
+        done: Callable[[PreparedTransaction], bool],
+        epoch_of: Callable[[str], int],
+        order: MarkerOrder | None = None,
     ) -> None:
         self._write = write
         self._done = done
+        self._order = order
         self._epoch_of = epoch_of
         self._ends: dict[str, _PendingMarkers] = {}
 
@@ -85,7 +103,9 @@ class TxnMarkerSender:
         if before is not None:
             end.waiters = before.waiters
         self._ends[prepared.transactional_id] = end
-        self._try(end, sorted(prepared.partitions))
+        if self._order is not None:
+            end.postponed = self._order.select_postponed(prepared.partitions)
+        self._try(end, sorted(prepared.partitions.difference(end.postponed)))
         if not prepared.partitions:
             self._finish(end)
 
@@ -116,6 +136,13 @@ class TxnMarkerSender:
                 self._finish(end)
             failed, end.failed = end.failed, []
             self._try(end, failed)
+            self._write_postponed(end)  # a stalled partition must not hold back the others
+
+    def _write_postponed(self, end: _PendingMarkers) -> None:
+        """Write a transaction's postponed markers, unless its coordinator has moved."""
+        if end.postponed and self._ends.get(end.prepared.transactional_id) is end:
+            postponed, end.postponed = end.postponed, []
+            self._try(end, sorted(postponed))
 
     def _try(self, end: _PendingMarkers, partitions: list[TopicPartition]) -> None:
         """Write a transaction's marker to these partitions."""
@@ -138,6 +165,8 @@ class TxnMarkerSender:
         end.unwritten.discard(where)
         if not end.unwritten:
             self._finish(end)
+        elif len(end.unwritten) == len(end.postponed) and self._order is not None:
+            self._order.call_soon(partial(self._write_postponed, end))  # after the consumers' responses
 
     def _finish(self, end: _PendingMarkers) -> None:
         """Complete a transaction whose markers are all written, and wake the requests that wait for it."""

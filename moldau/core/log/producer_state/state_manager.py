@@ -19,10 +19,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import NamedTuple
 
 import google_crc32c
+import msgspec
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
@@ -53,7 +53,6 @@ ANY_SEQUENCE = -2
 
 _NO_BATCH: BatchMetadata = (0, 0, -1, -1)
 
-_NO_TRANSACTION = (-1, -1, -1, -1)  # has the same fields as `ProducerTxnState`
 _OUT_OF_ORDER = Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 _IN_TRANSACTION = Refusal(ErrorCode.INVALID_TXN_STATE)
 _NOTHING: Mapping[int, int] = {}
@@ -61,7 +60,7 @@ _OLD_EPOCH = Refusal(ErrorCode.INVALID_PRODUCER_EPOCH)
 _OLD_COORDINATOR = Refusal(ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
 
-class ProducerTxnState(NamedTuple):
+class ProducerTxnState(msgspec.Struct, frozen=True, gc=False):
     """The transactional state of a producer. `first_offset` is the start of its open transaction, or negative."""
 
     epoch: int
@@ -75,8 +74,10 @@ class ProducerTxnState(NamedTuple):
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
 
-@dataclass(slots=True)
-class EndTxnMarker:
+_NO_TRANSACTION = ProducerTxnState(-1, -1, -1, -1)
+
+
+class EndTxnMarker(msgspec.Struct, gc=False):
     """A commit or abort marker, without its type."""
 
     offset: int
@@ -391,7 +392,9 @@ class ProducerStateManager:
             earlier.roll_back(undo)
             states, transactions = earlier._states, earlier.transactions
         entries = [
-            _ENTRY.pack(producer_id, epoch, last, offset + delta, delta, timestamp, known[1], known[2])
+            _ENTRY.pack(
+                producer_id, epoch, last, offset + delta, delta, timestamp, known.coordinator_epoch, known.first_offset
+            )
             for producer_id, (epoch, batches) in states.items()
             for known in (transactions.get(producer_id, _NO_TRANSACTION),)
             for first, last, offset, timestamp in batches

@@ -63,7 +63,8 @@ def validate_and_apply(
     first = producers.admit_marker(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
     if isinstance(first, Refusal):
         return first
-    _index_abort(producers, segment, (producer_id, first, offset), kind)
+    if kind == ABORT:
+        _index_abort(producers, segment, producer_id, first, offset)
     return None
 
 
@@ -111,15 +112,15 @@ def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: 
         logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
         kind, coordinator_epoch = None, -1
     first = producers.replay_txn_end(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
-    _index_abort(producers, segment, (producer_id, first, offset), kind)
+    if kind == ABORT:
+        _index_abort(producers, segment, producer_id, first, offset)
 
 
 def _index_abort(
-    producers: ProducerStateManager, segment: LogSegment, ended: tuple[int, int, int], kind: int | None
+    producers: ProducerStateManager, segment: LogSegment, producer_id: int, first: int, offset: int
 ) -> None:
-    """Add a transaction to the index if it was aborted. `ended` is (producer id, first offset, marker offset)."""
-    producer_id, first, offset = ended
-    if kind == ABORT and first >= 0:
+    """Index the transaction from `first` to its abort marker at `offset`. `first` is negative if none was open."""
+    if first >= 0:
         oldest = producers.first_open()
         segment.aborted.append(AbortedTransaction(first, producer_id, offset, offset + 1 if oldest is None else oldest))
 

@@ -42,12 +42,13 @@ class Preallocation:
 
     def write(self, pieces: Sequence[Buffer], position: int) -> None:
         """Write `pieces` at `position`, and preallocate more if needed. An OSError may leave a partial write."""
-        rest = memoryview(b"".join(pieces))
-        small = len(rest) <= SMALL_BYTES
-        while rest:
-            written = self._files.pwrite(self.file.handle, rest, position)
-            rest, position = rest[written:], position + written
-        if small and position > self._end:
+        data = b"".join(pieces)
+        size = len(data)
+        written = self._files.pwrite(self.file.handle, data, position)
+        while written < size:
+            written += self._files.pwrite(self.file.handle, memoryview(data)[written:], position + written)
+        position += size
+        if size <= SMALL_BYTES and position > self._end:
             self._keep_ahead_of(position)
 
     def _keep_ahead_of(self, position: int) -> None:

@@ -66,6 +66,12 @@ def validate_batch(
 
 def single_batch_size(batch: Buffer) -> Refusal | int:
     """Return the batch's size if `batch` holds exactly one complete batch of version 2, or else a Refusal."""
+    if (
+        len(batch) >= HEADER_SIZE
+        and batch[_MAGIC_AT] == MAGIC
+        and PREFIX.unpack_from(batch)[1] + LENGTH_FROM == len(batch)
+    ):
+        return len(batch)
     size = _batch_size(batch, 0)
     if isinstance(size, Refusal):
         return size

@@ -46,6 +46,8 @@ QUOTED_ERRORS_MAX = 3  # record errors quoted in the error message
 RECORD_ERRORS_MAX = 1000  # record errors listed in the response
 VARLONG_BYTES = 10
 _LEAST_RECORD = 7
+# The value of a zig-zag varint by its first byte, or None if more bytes follow.
+_SHORT_VARINTS = tuple(read_zigzag(bytes([byte]), 0)[0] if byte < 128 else None for byte in range(256))
 
 
 class RecordRules(NamedTuple):
@@ -202,16 +204,29 @@ class _RecordChecker:
         if count * _LEAST_RECORD > len(data):
             raise CorruptData("a batch declares an impossible number of records")
         position, in_order = 0, True
+        # Varints of one byte are looked up in a table, because calls would take most of this loop's time.
         for number in range(count):
-            length, position = read_zigzag(data, position)
+            length = _SHORT_VARINTS[data[position]]
+            position += 1
+            if length is None:
+                length, position = read_zigzag(data, position - 1)
             stop = position + length
             if length < 0 or stop > len(data):
                 raise CorruptData("a record is longer than its batch")
-            delta, position = read_zigzag(data, position + 1, VARLONG_BYTES)
-            offset, position = read_zigzag(data, position)
+            delta = _SHORT_VARINTS[data[position + 1]]  # after the record's attributes
+            position += 2
+            if delta is None:
+                delta, position = read_zigzag(data, position - 1, VARLONG_BYTES)
+            offset = _SHORT_VARINTS[data[position]]
+            position += 1
+            if offset is None:
+                offset, position = read_zigzag(data, position - 1)
             if offset != number:
                 in_order = False
-            size, position = read_zigzag(data, position)
+            size = _SHORT_VARINTS[data[position]]
+            position += 1
+            if size is None:
+                size, position = read_zigzag(data, position - 1)
             value_size, behind = read_zigzag(data, position + size if size > 0 else position)
             if value_size > 0:
                 behind += value_size

@@ -23,6 +23,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.executors import Executor
 from moldau.core.base.ids import ZERO_UUID
@@ -51,6 +53,7 @@ from moldau.core.protocol.produce_fast_path import (
     encode_response,
 )
 from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.append.validation_queue import ValidationQueue
 from moldau.core.replication.delayed_operations import (
     SHORTEST_MS,
     DelayedProduce,
@@ -63,7 +66,6 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
 from moldau.core.server.transactions.partition_verification import (
     AppendOutcome,
-    CompletedAppend,
     TransactionalAppend,
     VerificationFailure,
 )
@@ -144,6 +146,7 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     by_id = version >= IDS_SINCE
     name = request.transactional_id
     admission = None if name is None else TransactionalAppend(ctx.services.admissions, name, version)
+    appender = _Appender(pending, acks, admission, ctx.services.cold_reads)
     usual = -1 <= acks <= 1 and version >= ZSTD_SINCE
     topics = request.topic_data
     if len(topics) > 1:
@@ -192,7 +195,7 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
             elif ctx.account is not None and not ctx.account.admits(part.records):
                 _refuse_batch(partition, ctx.account.batch_refusal(), answer, part.records)
             else:
-                _append(partition, part.records, answer, acks, pending, admission, cold_reads=ctx.services.cold_reads)
+                appender.append(partition, part.records, answer)
             if answer.error_code:
                 _note_refusal(ctx, topic.name or topic.topic_id, index, part.records, answer.error_code, partition)
     if admission is not None:
@@ -232,6 +235,7 @@ CONDITIONAL_ACKS = "moldau.append.condition=key-version needs acks=all"
 
 
 _UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+_NO_ERROR = ErrorCode.NONE  # a global, because looking up an enum member is slow in Python 3.11
 
 
 def _merge_topics(topics: list[TopicProduceData]) -> list[TopicProduceData]:
@@ -268,134 +272,124 @@ def _refused_early(records: Any, answer: PartitionProduceResponse, acks: int, ve
     return True
 
 
-def _append(
-    partition: Partition,
-    records: Any,
-    answer: PartitionProduceResponse,
-    acks: int,
-    pending: Any,
-    admission: TransactionalAppend | CompletedAppend | None = None,
-    *,
-    passed: bool = False,
-    cold_reads: Executor | None = None,
-) -> None:
-    """Validate and append one partition's batch, fill in `answer`, and make `pending` wait for the acks.
+class _Appender(msgspec.Struct):
+    """Appends the batches of one request, fills in their results, and makes `pending` wait for the acks."""
 
-    `passed` means that the batch has already been through the validation queue.
-    """
-    if partition.internal:
-        _refuse(answer, ErrorCode.INVALID_TOPIC_EXCEPTION)
-        partition.count_failure(ErrorCode.INVALID_TOPIC_EXCEPTION)
-        return
-    if records is None:
-        _refuse(answer, ErrorCode.INVALID_RECORD)
-        partition.count_failure(ErrorCode.INVALID_RECORD)
-        return
-    if acks < 0 and partition.guarded and partition.under_min_isr:
-        _refuse(answer, ErrorCode.NOT_ENOUGH_REPLICAS)
-        answer.log_start_offset = partition.log.earliest_offset
-        partition.count_failure(ErrorCode.NOT_ENOUGH_REPLICAS)
-        return
-    if partition.gate is not None and not passed:
+    pending: DelayedProduce
+    acks: int
+    admission: TransactionalAppend | None
+    cold_reads: Executor | None
+
+    def append(
+        self, partition: Partition, records: Any, answer: PartitionProduceResponse, *, is_validated: bool = False
+    ) -> None:
+        """Append one partition's batch, now or after it has been validated and its transaction verified."""
+        if (partition.guarded or records is None) and self._rejects(partition, records, answer):
+            return
+        if partition.gate is not None and not is_validated:
+            records = self._validate(partition, partition.gate, records, answer)
+            if records is None:
+                return
+        if self.admission is None:
+            self._report(partition, answer, partition.appends.append(records, partition.leader_epoch), records)
+            return
+        outcome = self.admission.append(partition, records, partial(self._verified, partition, answer))
+        if outcome is None:
+            self.pending.remaining += 1
+            self.pending.weight += len(records)
+        else:
+            self._report(partition, answer, outcome, records)
+
+    def _rejects(self, partition: Partition, records: Any, answer: PartitionProduceResponse) -> bool:
+        """Return whether the batch is missing or the partition does not accept it. The error is set in `answer`."""
+        if partition.internal:
+            _refuse(answer, ErrorCode.INVALID_TOPIC_EXCEPTION)
+        elif records is None:
+            _refuse(answer, ErrorCode.INVALID_RECORD)
+        elif self.acks < 0 and partition.under_min_isr:
+            _refuse(answer, ErrorCode.NOT_ENOUGH_REPLICAS)
+            answer.log_start_offset = partition.log.earliest_offset
+        else:
+            return False
+        partition.count_failure(answer.error_code)
+        return True
+
+    def _validate(
+        self, partition: Partition, gate: ValidationQueue, records: Any, answer: PartitionProduceResponse
+    ) -> bytes | None:
+        """Pass a batch through the partition's validation queue, and return the records to append now.
+
+        Return None if the batch is rejected, or is queued to be appended later.
+        """
         # Conditional topics require acks=all, so that the producer always learns of a version conflict.
-        if acks != -1 and partition.log.config.conditional:
+        if self.acks != -1 and partition.log.config.conditional:
             _refuse(answer, ErrorCode.INVALID_REQUIRED_ACKS, CONDITIONAL_ACKS)
             partition.count_failure(ErrorCode.INVALID_REQUIRED_ACKS)
-            return
-        records = _validate(partition, records, answer, acks, pending, admission, cold_reads)
-        if records is None:
-            return
-    log = partition.log
-    if admission is None:
-        result = partition.appends.append(records, partition.leader_epoch)
-    else:
-        admitted = _append_transactional(partition, records, answer, acks, pending, admission)
-        if admitted is None:
-            return
-        result = admitted
-    if type(result) is int:
-        end_offset = log.end_offset
-        answer.base_offset = result
-        answer.log_append_time_ms = log.append_time
-    elif isinstance(result, DuplicateBatch):
-        end_offset = result.end_offset
-        answer.base_offset = result.base_offset
-        answer.log_append_time_ms = result.timestamp
-    else:
-        assert isinstance(result, Refusal)
-        result = _original_error(partition, result, records)
-        _refuse_batch(partition, _error_for_version(pending, partition, result), answer, records)
-        if log.config.conditional and log.end_offset > partition.high_watermark:
-            # The conflict may be with a record that is not committed yet. Delay the error until the commit, so that the
-            # client finds that record when it reads the key again.
-            pending.remaining += 1
-            partition.wait_committed(log.end_offset, pending, answer)
-        return
-    answer.log_start_offset = log.earliest_offset
-    if acks < 0:
-        if end_offset > partition.high_watermark:
-            pending.remaining += 1
-            partition.wait_committed(end_offset, pending, answer)
-    elif acks == 1 and end_offset > log.written_offset:
-        pending.remaining += 1
-        partition.wait_written(end_offset, pending, answer)
+            return None
+        prefetch = None
+        if self.cold_reads is not None and isinstance(partition.appends, ConditionalLog):
+            prefetch = partial(partition.appends.prefetch_batch, self.cold_reads)
+        taken = gate.take(
+            records,
+            partial(self._validated, partition, answer),
+            self.pending.deadline_ms,
+            transactional=self.admission is not None,
+            prefetch=prefetch,
+        )
+        if isinstance(taken, Refusal):
+            _refuse_batch(partition, _error_for_version(self.pending, partition, taken), answer, records)
+            return None
+        if taken is None:
+            self.pending.remaining += 1
+        return taken
 
-
-def _append_transactional(
-    partition: Partition,
-    records: Any,
-    answer: PartitionProduceResponse,
-    acks: int,
-    pending: Any,
-    admission: TransactionalAppend | CompletedAppend,
-) -> AppendOutcome | None:
-    """Append a transactional batch. Return None if it waits for verification and is appended later."""
-
-    def decided(outcome: AppendOutcome, kept: bytes) -> None:
-        _append(partition, kept, answer, acks, pending, CompletedAppend(outcome), passed=True)
-        pending.settled(answer, ErrorCode.NONE)
-
-    outcome = admission.append(partition, records, decided)
-    if outcome is None:
-        pending.remaining += 1
-        pending.weight += len(records)
-    return outcome
-
-
-def _validate(
-    partition: Partition,
-    records: Any,
-    answer: PartitionProduceResponse,
-    acks: int,
-    pending: Any,
-    admission: TransactionalAppend | CompletedAppend | None,
-    cold_reads: Executor | None,
-) -> bytes | None:
-    """Pass a batch through the partition's validation queue, and return the records to append now.
-
-    Return None if the batch is rejected, or is queued to be appended later.
-    """
-    gate = partition.gate
-    assert gate is not None
-
-    def through(outcome: bytes | Refusal) -> None:
-        """Append or reject a produced batch once its validation has finished."""
+    def _validated(self, partition: Partition, answer: PartitionProduceResponse, outcome: bytes | Refusal) -> None:
+        """Append or reject a batch that has waited in the validation queue."""
         if isinstance(outcome, Refusal):
-            _refuse_batch(partition, _error_for_version(pending, partition, outcome), answer, None)
+            _refuse_batch(partition, _error_for_version(self.pending, partition, outcome), answer, None)
         else:
-            _append(partition, outcome, answer, acks, pending, admission, passed=True)
-        pending.settled(answer, ErrorCode.NONE)
+            self.append(partition, outcome, answer, is_validated=True)
+        self.pending.settled(answer, _NO_ERROR)
 
-    prefetch = None
-    if cold_reads is not None and isinstance(partition.appends, ConditionalLog):
-        prefetch = partial(partition.appends.prefetch_batch, cold_reads)
-    taken = gate.take(records, through, pending.deadline_ms, transactional=admission is not None, prefetch=prefetch)
-    if isinstance(taken, Refusal):
-        _refuse_batch(partition, _error_for_version(pending, partition, taken), answer, records)
-        return None
-    if taken is None:
-        pending.remaining += 1
-    return taken
+    def _verified(
+        self, partition: Partition, answer: PartitionProduceResponse, outcome: AppendOutcome, records: bytes
+    ) -> None:
+        """Report the outcome of a batch that has waited for the transaction coordinator."""
+        if not (partition.guarded and self._rejects(partition, records, answer)):
+            self._report(partition, answer, outcome, records)
+        self.pending.settled(answer, _NO_ERROR)
+
+    def _report(
+        self, partition: Partition, answer: PartitionProduceResponse, outcome: AppendOutcome, records: Any
+    ) -> None:
+        """Put the outcome of an append into `answer`, and wait for the offset that the acks require."""
+        log = partition.log
+        pending = self.pending
+        if isinstance(outcome, int):
+            end_offset = log.end_offset
+            answer.base_offset = outcome
+            answer.log_append_time_ms = log.append_time
+        elif isinstance(outcome, DuplicateBatch):
+            end_offset = outcome.end_offset
+            answer.base_offset = outcome.base_offset
+            answer.log_append_time_ms = outcome.timestamp
+        else:
+            refusal = _original_error(partition, outcome, records)
+            _refuse_batch(partition, _error_for_version(pending, partition, refusal), answer, records)
+            if log.config.conditional and log.end_offset > partition.high_watermark:
+                # The conflict may be with a record that is not committed yet. Delay the error until the commit, so that
+                # the client finds that record when it reads the key again.
+                pending.remaining += 1
+                partition.wait_committed(log.end_offset, pending, answer)
+            return
+        answer.log_start_offset = log.earliest_offset
+        if self.acks < 0:
+            if end_offset > partition.high_watermark:
+                pending.remaining += 1
+                partition.wait_committed(end_offset, pending, answer)
+        elif self.acks == 1 and end_offset > log.written_offset:
+            pending.remaining += 1
+            partition.wait_written(end_offset, pending, answer)
 
 
 def _error_for_version(pending: Any, partition: Partition, refusal: Refusal) -> Refusal:

@@ -40,7 +40,12 @@ class Coordinators:
             replicas, self.groups, env.clock, lambda: controller.image, env.loop.call_soon
         )
         self.transactions = TransactionCoordinator(
-            env.configs.transactions, env.clock, env.loop.call_soon, self.producer_ids.next, self.marker_writer.write
+            env.configs.transactions,
+            env.clock,
+            env.loop.call_soon,
+            self.producer_ids.next,
+            self.marker_writer.write,
+            self.marker_writer.order,
         )
         self.groups.configure_share_groups(env.configs.share)
         self.share = ShareServices(env, env.configs.share, controller, replicas, self.groups, view)

@@ -17,7 +17,7 @@ from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.runtime import UNAVAILABLE
-from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.coordinators.transaction.markers import MarkerOrder, TxnMarker
 from moldau.core.coordinators.transaction.state_machine import EPOCH_MAX, TV2, TopicPartition
 from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
@@ -28,10 +28,22 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
+from moldau.core.replication.partition import NEVER_MS
 from moldau.core.replication.replica_manager import ReplicaManager
 
 PURPOSE = "transaction-markers"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 10_000
+POSTPONED_MIN = 32  # postponing fewer markers is not worth the additional sync
+
+
+class _LocalMarker(Pending[ErrorCode]):
+    """The result of a marker that waits for its partition's high watermark. It implements `OffsetWaiter`."""
+
+    __slots__ = ()
+    deadline_ms = NEVER_MS
+
+    def settled(self, part: None, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
+        self.complete(code)
 
 
 class _RemoteMarker(NamedTuple):
@@ -46,7 +58,7 @@ class _RemoteMarker(NamedTuple):
 class TxnMarkerWriter:
     """Writes commit and abort markers to partitions on any broker. `image` returns the committed metadata."""
 
-    __slots__ = ("_call_soon", "_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
+    __slots__ = ("_batch", "_call_soon", "_clock", "_groups", "_image", "_marker", "_replicas", "_sending", "_waiting")
 
     def __init__(
         self,
@@ -63,11 +75,35 @@ class TxnMarkerWriter:
         self._call_soon = call_soon
         self._waiting: dict[int, list[_RemoteMarker]] = {}  # by destination broker
         self._sending: set[int] = set()
+        # The latest marker and its encoded form, which all partitions of a transaction share.
+        self._marker: TxnMarker | None = None
+        self._batch = b""
+
+    @property
+    def order(self) -> MarkerOrder:
+        """The order in which the coordinator should write a transaction's markers."""
+        return MarkerOrder(self._unread_partitions, self._call_soon)
+
+    def _unread_partitions(self, partitions: frozenset[TopicPartition]) -> list[TopicPartition]:
+        """Return the local partitions without a waiting consumer, if they are many and another partition has one."""
+        unread = []
+        has_consumer = False
+        for where in partitions:
+            partition = self._replicas.get(*where)
+            if partition is None or partition.internal:
+                continue
+            if partition.fetch_waiters:
+                has_consumer = True
+            else:
+                unread.append(where)
+        return unread if has_consumer and len(unread) >= POSTPONED_MIN else []
 
     def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         """Write a marker to a partition on any broker. The result is NONE once the marker is committed."""
+        if self._replicas.peers is None:
+            return self.write_local(where, marker)
         image = self._image()
-        partition = None if self._replicas.peers is None else image.partition(*where)
+        partition = image.partition(*where)
         if partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
             return self.write_local(where, marker)
         sent = _RemoteMarker(where, image.topics_by_name[where[0]].id, marker, Pending())
@@ -121,9 +157,12 @@ class TxnMarkerWriter:
             # With KIP-890, a marker has a higher epoch than its transaction, unless the epoch is at its maximum. This
             # marker's epoch is not higher, so it belongs to an earlier transaction.
             return completed(ErrorCode.INVALID_PRODUCER_EPOCH)
-        producer = (marker.producer_id, marker.epoch)
-        batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
-        written: Pending[ErrorCode] = Pending()
+        if marker is not self._marker:
+            producer = (marker.producer_id, marker.epoch)
+            self._batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
+            self._marker = marker
+        batch = self._batch
+        written = _LocalMarker()
         if topic == OFFSETS_TOPIC:
             answer = self._groups.end_transaction(index, batch)  # the group coordinator must see the outcome
             when_complete(answer, lambda error: written.complete(_as_partition_error(error)))
@@ -133,7 +172,7 @@ class TxnMarkerWriter:
         except KafkaError as error:
             written.complete(error.code)
         else:
-            partition.when_committed(partition.end_offset, written.complete)
+            partition.wait_committed(partition.log.end_offset, written, None)
         return written
 
 

@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
+
+import msgspec
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.pending_results import when_complete
@@ -18,7 +20,6 @@ from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch, TopicPartition
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerTxnState
-from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_SEQUENCE, PRODUCER_EPOCH, PRODUCER_ID
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, TRANSACTIONAL
 from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager, PartitionErrors, ended_since
@@ -47,9 +48,11 @@ _TRANSIENT_ERRORS = UNAVAILABLE | {
 }
 
 
-class _HeldBatch(NamedTuple):
+class _HeldBatch(msgspec.Struct):
     partition: Partition
+    where: TopicPartition
     records: bytes
+    sequence: int
     then: AppendCallback
     known: ProducerTxnState | None  # the producer's transaction state in the partition when the batch arrived
 
@@ -97,7 +100,7 @@ class TransactionalAppend:
         self._admissions = admissions
         self._name = name
         self._version = version
-        self._gathered: dict[ProducerIdAndEpoch, list[_HeldBatch]] = {}
+        self._gathered: dict[tuple[int, int], list[_HeldBatch]] = {}  # by producer id and epoch
         self._verified: dict[tuple[int, int], frozenset[TopicPartition]] = {}  # by producer id and epoch
         self.gathering = True
 
@@ -110,19 +113,18 @@ class TransactionalAppend:
         log = partition.appends
         if len(records) < HEADER_SIZE:
             return log.append(records, partition.leader_epoch)
-        header = HEADER.unpack_from(records)
-        if not header[ATTRIBUTES] & TRANSACTIONAL:
+        _, _, _, _, _, attributes, _, _, _, producer_id, epoch, sequence, _ = HEADER.unpack_from(records)
+        if not attributes & TRANSACTIONAL:
             return log.append(records, partition.leader_epoch)
-        producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
         known = partition.log.producers.transactions.get(producer_id)
         is_open = known is not None and known.first_offset >= 0 and known.epoch == epoch
         passes = is_open or (self._version < ADDS_SINCE and self._is_verified(partition, (producer_id, epoch)))
         if passes and not self._admissions.is_held(partition, producer_id):
             return log.append(records, partition.leader_epoch, transactional=True)
         self._admissions.hold(partition, producer_id)
-        caller = ProducerIdAndEpoch(producer_id, epoch)
         kept = records if isinstance(records, bytes) else bytes(records)
-        self._gathered.setdefault(caller, []).append(_HeldBatch(partition, kept, then, known))
+        held = _HeldBatch(partition, (partition.topic, partition.index), kept, sequence, then, known)
+        self._gathered.setdefault((producer_id, epoch), []).append(held)
         if not self.gathering:
             self.ask()
         return None
@@ -143,8 +145,9 @@ class TransactionalAppend:
         self.gathering = False
         gathered, self._gathered = self._gathered, {}
         coordinator = self._admissions.coordinator
-        for caller, held in gathered.items():
-            partitions = frozenset((batch.partition.topic, batch.partition.index) for batch in held)
+        for producer, held in gathered.items():
+            caller = ProducerIdAndEpoch(*producer)
+            partitions = frozenset([batch.where for batch in held])
             answered = partial(self._answered, caller, partitions, held)
             if self._version >= ADDS_SINCE:
                 when_complete(coordinator.add(self._name, caller, partitions, TV2), answered)
@@ -173,24 +176,22 @@ class TransactionalAppend:
         self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors, *, all_open: bool
     ) -> AppendOutcome:
         """Append a held batch if the coordinator accepted it and it is still valid, or return the error."""
-        partition, records, _, known = held
+        partition, records, where = held.partition, held.records, held.where
         producers, refused = partition.log.producers, partition.refused
-        where = partition.topic, partition.index
-        error = answer if isinstance(answer, ErrorCode) else answer[where]
-        if error is ErrorCode.NONE and not (
-            all_open or self._admissions.coordinator.is_open(self._name, caller, where)
-        ):
+        error = answer[where] if isinstance(answer, dict) else answer
+        if not error and not (all_open or self._admissions.coordinator.is_open(self._name, caller, where)):
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction ended while this batch waited
-        elif self._version < ADDS_SINCE and ended_since(producers, caller, known):
+        elif self._version < ADDS_SINCE and ended_since(producers, caller, held.known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS
         if partition.closed:  # leadership moved, and the log now follows the new leader
             return Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if error is not ErrorCode.NONE:
+        if error:
             return self.refusal(error)
         # An earlier batch may have been rejected while this one waited.
         if refused and (early := refused.problem(self._key_of(partition), partition.index, records, producers)):
             return early
-        if self._version >= ADDS_SINCE and _skips_first_sequence(partition, records):
+        # With KIP-890, each transaction has its own epoch, so an unknown producer must start at sequence 0.
+        if self._version >= ADDS_SINCE and held.sequence and producers.state(caller.producer_id) is None:
             return Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         return partition.appends.append(records, partition.leader_epoch, transactional=True)
 
@@ -213,24 +214,3 @@ class TransactionalAppend:
         if error is ErrorCode.TRANSACTION_ABORTABLE and self._version < ABORTABLE_SINCE:
             return VerificationFailure(ErrorCode.INVALID_TXN_STATE, NOT_ADDED)
         return VerificationFailure(error)
-
-
-def _skips_first_sequence(partition: Partition, records: bytes) -> bool:
-    """Return whether a producer unknown to the partition starts with a sequence other than 0.
-
-    With KIP-890 that is always an error: each transaction has its own epoch, whose sequences start at 0.
-    """
-    header = HEADER.unpack_from(records)
-    return header[BASE_SEQUENCE] != 0 and partition.log.producers.state(header[PRODUCER_ID]) is None
-
-
-class CompletedAppend:
-    """Stands in for a `TransactionalAppend` when the outcome is already known."""
-
-    __slots__ = ("_outcome",)
-
-    def __init__(self, outcome: AppendOutcome) -> None:
-        self._outcome = outcome
-
-    def append(self, _partition: Partition, _records: Any, _then: AppendCallback) -> AppendOutcome:
-        return self._outcome

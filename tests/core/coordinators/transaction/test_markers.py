@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarker, TxnMarkerSender
+from moldau.core.coordinators.transaction.markers import MarkerOrder, MarkerWaiter, TxnMarker, TxnMarkerSender
 from moldau.core.coordinators.transaction.shard import PreparedTransaction
 from moldau.core.coordinators.transaction.state_machine import TopicPartition
 
@@ -13,12 +13,12 @@ END = PreparedTransaction("pay", 7, 1, True, frozenset({A, B}))
 
 
 class Rig:
-    def __init__(self) -> None:
+    def __init__(self, order: MarkerOrder | None = None) -> None:
         self.asked: list[tuple[TopicPartition, TxnMarker, Pending[ErrorCode]]] = []
         self.done: list[PreparedTransaction] = []
         self.epoch = 3  # of the coordinator
         self.takes_notes = True
-        self.markers = TxnMarkerSender(self._write, self._ended, lambda _name: self.epoch)
+        self.markers = TxnMarkerSender(self._write, self._ended, lambda _name: self.epoch, order)
 
     def _ended(self, prepared: PreparedTransaction) -> bool:
         if self.takes_notes:
@@ -149,3 +149,24 @@ def test_a_waiter_hears_of_completion_timeout_or_loss() -> None:
     assert rig.markers.wait("pay", MarkerWaiter(100, heard.append))
     rig.markers.forget(lambda _name: True)
     assert heard == [False, True, False]
+
+
+def test_a_stalled_partition_holds_back_postponed_markers_only_until_the_next_tick() -> None:
+    rig = Rig(MarkerOrder(lambda _partitions: [A], lambda call: call()))
+    rig.markers.send(END)
+    assert len(rig.asked) == 1
+    rig.markers.tick(0)
+    assert rig.answer(ErrorCode.NONE, ErrorCode.NONE) == [B, A]
+    assert rig.done == [END]
+    assert not rig.asked
+
+
+def test_postponed_markers_are_not_written_after_the_coordinator_has_moved() -> None:
+    scheduled = []
+    rig = Rig(MarkerOrder(lambda _partitions: [A], scheduled.append))
+    rig.markers.send(END)
+    assert rig.answer(ErrorCode.NONE) == [B]
+    rig.markers.forget(lambda _name: True)
+    scheduled.pop()()
+    assert not rig.asked
+    assert not rig.done

@@ -44,6 +44,13 @@ def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.Mon
         run(seed)
 
 
+@pytest.mark.slow
+def test_transaction_invariants_hold_when_markers_are_postponed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TxnMarkerWriter, "_unread_partitions", lambda _self, partitions: sorted(partitions)[1:])
+    for seed in seed_range("postponed_marker_seeds", test=12, prove=10_000):
+        run(seed)
+
+
 def run(seed: int) -> None:
     try:
         Simulation(seed).run(STEPS)

@@ -6,9 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, cast
 
+import pytest
+
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.coordinators.transaction.state_machine import TV1, ProducerIdAndEpoch
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, TopicImage
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.write_txn_markers import (
@@ -18,8 +21,10 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
+from moldau.core.server.transactions import marker_writer
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.coordinators.transaction_server import TOPIC, TransactionServer
 from tests.support.manual_clock import ManualClock
 from tests.support.wire.simple_requests import fetch_one, new_topic
 from tests.support.wire.transactional_producer import Producer
@@ -158,3 +163,28 @@ def test_partitions_that_nobody_leads_are_tried_again() -> None:
         assert brokers.writer.write(("orders", index), MARKER).value is ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert brokers.writer.write_local(("orders", 0), MARKER).value is ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert not brokers.sent
+
+
+@pytest.mark.parametrize(("postponed_min", "ends"), [(2, [0, 1, 0]), (3, [1, 1, 1])])
+def test_a_consumer_does_not_wait_for_the_markers_of_many_unread_partitions(
+    monkeypatch: pytest.MonkeyPatch, postponed_min: int, ends: list[int]
+) -> None:
+    monkeypatch.setattr(marker_writer, "POSTPONED_MIN", postponed_min)
+    server = TransactionServer()
+    partitions = [server.partition(index) for index in range(3)]
+    ends_at_wakeup = []
+
+    class Consumer:
+        def advanced(self, _partition: object) -> None:
+            ends_at_wakeup.append([partition.end_offset for partition in partitions])
+
+    partitions[1].fetch_waiters[cast(Any, Consumer())] = None
+    server.settle()
+    producer: Any = server.transactions.init("pay", ProducerIdAndEpoch(), 60_000)
+    server.settle()
+    server.transactions.add("pay", producer.value, frozenset((TOPIC, index) for index in range(3)), TV1)
+    server.transactions.end("pay", producer.value, commit=True, version=TV1)
+    server.settle()
+    assert ends_at_wakeup == [ends]
+    assert [partition.high_watermark for partition in partitions] == [1, 1, 1]
+    assert server.transactions.pending_marker_count == 0
