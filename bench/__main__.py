@@ -39,7 +39,7 @@ from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
 from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, SmallProduce, all_rows
-from bench.shapes.rows import InputShapes
+from bench.shapes.rows import shape_rows
 from bench.share_groups import share_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
@@ -145,7 +145,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *streams_rows(),
         *stream_peer_rows(),
         WordCount(),
-        InputShapes(),
+        *shape_rows(),
         *view_rows(),
         *live_rows(),
         *scaling_rows(),

@@ -1,4 +1,4 @@
-"""Filters payments and sums them by region. The arguments are BOOTSTRAP and the name of the value's type."""
+"""Filters payments and sums them by region. The arguments are those of `main`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import sys
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
+from typing import Literal
 
 import msgspec
 
@@ -35,15 +36,54 @@ class ExactPayment(msgspec.Struct):
     paid: datetime
 
 
-_TYPES = {"struct": Payment, "dataclass": PaymentData, "exact": ExactPayment, "dict": dict}
+class Amount(msgspec.Struct):
+    cents: int
+    price: str
 
 
-def main(bootstrap: str, value: str) -> None:
+class NestedPayment(msgspec.Struct):
+    id: int
+    region: str
+    status: Literal["paid", "open"]
+    amount: Amount
+
+
+class OptionalPayment(msgspec.Struct):
+    region: str
+    status: str
+    cents: int
+    id: int | None = None
+    price: str | None = None
+
+
+# Each way to declare the input has a value type, and the field to sum.
+_VALUES = {
+    "struct": (Payment, "cents"),
+    "tolerant": (Payment, "cents"),
+    "dataclass": (PaymentData, "cents"),
+    "exact": (ExactPayment, "price"),
+    "nested": (NestedPayment, "amount.cents"),
+    "optional": (OptionalPayment, "cents"),
+    "dict": (dict, col("cents", int)),
+}
+_SQL = """
+CREATE TABLE {topic} (id BIGINT, region TEXT, status TEXT, cents BIGINT) WITH (format = '{form}');
+CREATE MATERIALIZED VIEW {topic}_sums AS
+SELECT region, count(*) AS n, sum(cents) AS total FROM {topic} WHERE status = 'paid' GROUP BY region
+"""
+
+
+def main(bootstrap: str, registry_url: str, topic: str, value: str, form: str) -> None:
     # The program is suspended while its backlog is written, and must keep its partitions meanwhile.
-    app = App("shapes", bootstrap_servers=bootstrap, settings={"session.timeout.ms": "120000"})
-    amount = {"exact": "price", "dict": col("cents", int)}.get(value, "cents")
-    paid = app.stream("payments", value=_TYPES[value]).filter(col("status") == "paid")
-    paid.group_by("region").aggregate("sums", n=count(), total=sum(amount)).to("result")
+    settings = {"session.timeout.ms": "120000", "schema.registry.url": registry_url}
+    app = App(topic, bootstrap_servers=bootstrap, settings=settings)
+    if value == "sql":
+        app.sql(_SQL.format(topic=topic, form=form))
+    else:
+        kind, amount = _VALUES[value]
+        payments = app.stream(topic, value=kind, format=form, errors="skip" if value == "tolerant" else "stop")
+        paid = payments.filter(col("status") == "paid")
+        paid.group_by("region").aggregate("sums", n=count(), total=sum(amount)).to(f"{topic}_sums")
     app.run(http="")
 
 

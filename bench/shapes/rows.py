@@ -1,83 +1,112 @@
-"""Drains a backlog of JSON records, and changes one property of the input at a time. Every result is checked."""
+"""Drains a backlog, and changes one property of the input at a time. Every result is checked."""
 
 from __future__ import annotations
 
 import sys
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from functools import partial
 from itertools import cycle
 from pathlib import Path
-from random import Random
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
 
-import msgspec
 from confluent_kafka import Consumer, TopicPartition
 
 from bench.applications import running
 from bench.figures import Better, Figure
 from bench.live.running import new_broker
 from bench.rows import Measured, Scale
+from bench.shapes.inputs import (
+    BLOCK_RECORDS,
+    OTHER_SHAPES,
+    PLAIN,
+    SHAPES,
+    Block,
+    Shape,
+    WrittenPayment,
+    as_json,
+    block_of,
+)
 from bench.sides import Side, Usage
-from bench.views.events import BEGIN_MS
 from bench.views.running import Result, RunningView
 from bench.views.workload import Phase
-from moldau.core.protocol.batch import Record, build_batch
+from moldau.serialization.schema_cache import SchemaCache
+from moldau.serialization.settings import SerializerSettings
+from moldau.serialization.structs.registry import StructRegistry
+from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from tests.support.registry.registry_process import RegistryProcess
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, new_topic, produce, produce_request
 
-_BLOCK_RECORDS = 30_000  # The input repeats a block of this many records.
-_REGIONS = 50
+_WORST = "worst shape against its target"
 _PRODUCE_VERSION = 9
 _PENDING_BYTES = 1 << 18
+_BATCHES_MAX = 100_000  # Each batch is a request, so more would take too long to write.
 
 
-class Shape(NamedTuple):
-    value: str = "struct"
-    partitions: int = 1
-    batch_records: int = 5_000
-    is_traced: bool = False
-
-
-SHAPES = {
-    "24 partitions": Shape(partitions=24),
-    "batches of three": Shape(batch_records=3),
-    "traceparent": Shape(is_traced=True),
-    "Decimal and datetime": Shape("exact"),
-    "dataclass": Shape("dataclass"),
-    "no class": Shape("dict"),
-}
+def shape_rows() -> list[InputShapes]:
+    return [InputShapes("streams-shapes", SHAPES), InputShapes("streams-other-shapes", OTHER_SHAPES)]
 
 
 class InputShapes:
-    """Measures the records per CPU second for each shape. The peer is the same job on the plain shape."""
+    """Measures the records per CPU second for each shape. The peer is the same job on the plain shape.
 
-    name = "streams-shapes"
+    The figure of the worst shape is the lowest rate divided by its target. A ratio of 1 means that all targets are met.
+    """
+
     own_brokers = True
 
-    def __init__(self) -> None:
+    def __init__(self, name: str, shapes: Mapping[str, Shape]) -> None:
+        self.name = name
+        self._shapes = list(shapes.values())
+        self._stack = ExitStack()
+        self._jobs: dict[str, list[Job]] = {}  # by side
+        labels = [*shapes, _WORST] if any(shape.target for shape in self._shapes) else shapes
         self.figures = tuple(
-            Figure(f"{self.name}: {name}", "records/CPU s", "synced", Better.HIGHER, "the plain job") for name in SHAPES
+            Figure(f"{name}: {label}", "records/CPU s", "synced", Better.HIGHER, "the plain job") for label in labels
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
-        side.broker.directory.mkdir(parents=True, exist_ok=True)
+        if not self._jobs:
+            side.broker.directory.mkdir(parents=True, exist_ok=True)
+            plain, *others = warm_jobs([PLAIN, *self._shapes], side.broker.directory, self._stack)
+            self._jobs = {"moldau": others, "peer": [plain]}
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        blocks = scale.bulk_bytes // 300 // _BLOCK_RECORDS
-        shapes = list(SHAPES.values()) if side.name == "moldau" else [Shape()] * len(SHAPES)
-        used = {shape: drain(shape, blocks, side.broker.directory) for shape in dict.fromkeys(shapes)}
-        rates = (blocks * _BLOCK_RECORDS / used[shape].cpu_seconds for shape in shapes)
-        return Measured(dict(zip(self.figures, rates, strict=True)), used[shapes[0]])
+        drained = [job.drain(scale.bulk_bytes // 700 // BLOCK_RECORDS) for job in self._jobs[side.name]]
+        rates = [rate for rate, _ in drained]
+        if side.name == "peer":
+            rates *= len(self.figures)
+        elif scaled := [rate / shape.target for rate, shape in zip(rates, self._shapes, strict=True) if shape.target]:
+            rates.append(min(scaled))
+        return Measured(dict(zip(self.figures, rates, strict=True)), drained[0][1])
+
+    def close(self) -> None:
+        self._jobs = {}
+        self._stack.close()
 
 
-class _SpreadInput(RunningView):
-    """Sends the batches to the partitions in turn, without a round trip for each small batch."""
+@dataclass
+class Job(RunningView):
+    """The running program of one shape, with its input."""
 
+    topic: str
     partitions: Iterator[int]
+    block: Block
+    sent_blocks: int = 0
+
+    def drain(self, blocks: int) -> tuple[float, Usage]:
+        """Give the program a backlog of at most this many blocks. Return its records per CPU second, and its usage."""
+        blocks = min(blocks, _BATCHES_MAX // len(self.block.batches))
+        self.sent_blocks += blocks
+        batches = [(self.topic, batch) for batch in self.block.batches] * blocks
+        phase = Phase(blocks * BLOCK_RECORDS, batches, self.block.result(self.sent_blocks))
+        used = self.catch_up(phase)
+        return phase.changes / used.cpu_seconds, used
 
     def _send(self, phase: Phase) -> None:
+        """Send the batches to the partitions in turn, without a round trip for each small batch."""
         pending_bytes = 0
         for number, (topic, batch) in enumerate(phase.batches, 1):
             place = Place(Topic(topic), next(self.partitions))
@@ -89,55 +118,32 @@ class _SpreadInput(RunningView):
                 pending_bytes = 0
 
 
-def drain(shape: Shape, blocks: int, parent: Path) -> Usage:
-    """Warm up a new program with one block, and return what it uses for a backlog of `blocks` more."""
-    batches, counts, totals = _block(shape)
-
-    def phase(sent: int, in_all: int) -> Phase:
-        rows = [{"region": name, "n": n * in_all, "total": float(totals[name] * in_all)} for name, n in counts.items()]
-        return Phase(sent * _BLOCK_RECORDS, [("payments", batch) for batch in batches] * sent, rows)
-
-    with _started(shape, parent) as view:
-        view.catch_up(phase(1, 1))
-        return view.catch_up(phase(blocks, blocks + 1))
-
-
-def _block(shape: Shape) -> tuple[list[bytes], Counter[str], Counter[str]]:
-    """Return the batches of one block, and the count and the sum of each region's paid amounts."""
-    chance = Random(0)
-    counts: Counter[str] = Counter()
-    totals: Counter[str] = Counter()
-    records = []
-    for number in range(_BLOCK_RECORDS):
-        region = f"region-{chance.randrange(_REGIONS)}"
-        status = "paid" if chance.random() < 0.8 else "open"
-        cents = chance.randrange(10_000)
-        counts[region] += status == "paid"
-        totals[region] += cents * (status == "paid")
-        row = {"id": number, "region": region, "status": status, "cents": cents}
-        row |= {"price": f"{cents}.00", "paid": f"2026-01-01T10:00:{number % 60:02}Z"}
-        trace = b"00-%032x-%016x-01" % (chance.getrandbits(128), chance.getrandbits(64))
-        headers = [("traceparent", trace)] if shape.is_traced else []
-        records.append(Record(number % shape.batch_records, BEGIN_MS, None, msgspec.json.encode(row), headers))
-    starts = range(0, len(records), shape.batch_records)
-    return [build_batch(records[start : start + shape.batch_records]) for start in starts], counts, totals
+def warm_jobs(shapes: list[Shape], parent: Path, stack: ExitStack) -> list[Job]:
+    """Start a broker, a registry and a program for each shape, and warm the programs up. `stack` stops them all."""
+    directory = Path(stack.enter_context(TemporaryDirectory(dir=parent)))
+    broker = stack.enter_context(new_broker(directory))
+    registry = stack.enter_context(RegistryProcess(directory / "registry", broker.bootstrap))
+    wire = stack.enter_context(Wire(broker.host, broker.port))
+    settings = {"bootstrap.servers": broker.bootstrap, "group.id": "-", "enable.auto.commit": False}
+    jobs = []
+    for number, shape in enumerate(shapes):
+        topic = f"payments{number}"
+        new_topic(wire, shape.partitions, name=topic, retention_ms="-1", moldau_durability="page-cache")
+        new_topic(wire, name=f"{topic}_sums", cleanup_policy="compact")
+        block = block_of(shape, _encoder(shape, topic, registry.url))
+        log = directory / f"{topic}.log"
+        arguments = [broker.bootstrap, registry.url, topic, shape.value, shape.form]
+        process = stack.enter_context(running([sys.executable, "-m", "bench.shapes.program", *arguments], log))
+        consumer = stack.enter_context(closing(Consumer(settings)))
+        consumer.assign([TopicPartition(f"{topic}_sums", 0, 0)])
+        jobs.append(Job(process, log, wire, consumer, Result(), topic, cycle(range(shape.partitions)), block))
+    for job in jobs:
+        job.drain(1)
+    return jobs
 
 
-@contextmanager
-def _started(shape: Shape, parent: Path) -> Iterator[RunningView]:
-    """Start a new broker and the program in a temporary folder of `parent`."""
-    with (
-        TemporaryDirectory(dir=parent) as directory,
-        new_broker(Path(directory)) as broker,
-        Wire(broker.host, broker.port) as wire,
-    ):
-        new_topic(wire, shape.partitions, name="payments", retention_ms="-1", moldau_durability="page-cache")
-        new_topic(wire, name="result", cleanup_policy="compact")
-        log = broker.directory / "program.log"
-        command = [sys.executable, "-m", "bench.shapes.program", broker.bootstrap, shape.value]
-        settings = {"bootstrap.servers": broker.bootstrap, "group.id": "-", "enable.auto.commit": False}
-        with running(command, log) as process, closing(Consumer(settings)) as consumer:
-            consumer.assign([TopicPartition("result", 0, 0)])
-            view = _SpreadInput(process, log, wire, consumer, Result())
-            view.partitions = cycle(range(shape.partitions))
-            yield view
+def _encoder(shape: Shape, topic: str, registry_url: str) -> Callable[[WrittenPayment], bytes]:
+    if shape.form not in REGISTRY_FORMATS:
+        return partial(as_json, shape)
+    with SchemaCache(SerializerSettings((registry_url,))) as cache:
+        return StructRegistry(cache).writer(topic, REGISTRY_FORMATS[shape.form], WrittenPayment)
