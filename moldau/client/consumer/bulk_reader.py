@@ -11,14 +11,17 @@ import logging
 import math
 import sys
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from itertools import dropwhile, repeat
+from itertools import repeat
+from operator import attrgetter
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.consumer.fetch_session import SESSION_LOST, ConsumerFetchSession
+from moldau.client.consumer.fetched_batches import Batches, BatchParser, concatenated, listed_batches, without_markers
 from moldau.client.consumer.offset_requests import REMOTE_HINT, epoch_end, list_offsets
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import (
@@ -33,7 +36,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
-from moldau.core.protocol.batch import Record, RecordBatch, read_batches
+from moldau.core.protocol.batch import Record
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
 from moldau.core.protocol.mirrors import HISTORY_GAP
 
@@ -76,9 +79,9 @@ class FetchedPartition(NamedTuple):
     partition: int
     position: int  # the requested offset; the first batch may begin before it
     next_position: int
-    batches: list[RecordBatch]  # data batches only, with verified checksums
+    batches: Batches  # data batches only, with verified checksums
     end: int  # the last stable offset with read_committed, or else the high watermark
-    all_batches: Sequence[RecordBatch] = ()  # including markers and aborted batches
+    all_batches: Batches = ()  # including markers and aborted batches
     # The first offset that compaction may have removed. It is set only if the reader's `finds_gaps` option is on.
     first_gap: int | None = None
 
@@ -114,7 +117,9 @@ class BulkReader:
         partition_max_bytes: int = 4 << 20,
         min_bytes: int = 1,
         max_wait_ms: int = 500,
+        parse_batches: BatchParser = listed_batches,
     ) -> None:
+        self._parse_batches = parse_batches
         self._leaders = LeaderCache(connection)
         self._timeout_s = connection.timeout_s
         self._isolation = int(read_committed)
@@ -572,16 +577,17 @@ class BulkReader:
             self.empty_at_ms.pop(key, None)
         if not data.records:
             return None
-        batches = list(
-            dropwhile(lambda batch: batch.next_offset <= position, read_batches(data.records, cut_tail=True))
-        )
+        batches = self._parse_batches(data.records)
+        while batches and batches[0].next_offset <= position:
+            batches = batches[1:]
         if not batches or position >= limit:
             return None
         next_position = min(batches[-1].next_offset, limit)
         self._advance(key, next_position)
-        while batches and batches[-1].base_offset >= limit:
-            batches.pop()
-        committed = list(committed_batches(batches, data.aborted_transactions or []))
+        if next_position == limit:
+            batches = batches[: bisect_left(batches, limit, key=attrgetter("base_offset"))]
+        aborted = data.aborted_transactions
+        committed = list(committed_batches(batches, aborted)) if aborted else without_markers(batches)
         gap = _first_gap(position, batches) if self.finds_gaps else None
         return FetchedPartition(*key, position, next_position, committed, min(end, limit), batches, gap)
 
@@ -618,16 +624,18 @@ def _merged(parts: list[FetchedPartition]) -> list[FetchedPartition]:
         key = part.topic, part.partition
         first = merged.setdefault(key, part)
         if first is not part:
+            batches = concatenated(first.batches, part.batches)
+            has_others = len(batches) < len(first.all_batches) + len(part.all_batches)
             merged[key] = part._replace(
                 position=first.position,
-                batches=first.batches + part.batches,
-                all_batches=[*first.all_batches, *part.all_batches],
+                batches=batches,
+                all_batches=concatenated(first.all_batches, part.all_batches) if has_others else batches,
                 first_gap=part.first_gap if first.first_gap is None else first.first_gap,
             )
     return list(merged.values())
 
 
-def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:
+def _first_gap(position: int, batches: Batches) -> int | None:
     """Return the first offset from `position` on where records may be missing, or None if there is no gap."""
     for batch in batches:
         if batch.base_offset > position or batch.count < batch.next_offset - batch.base_offset:

@@ -89,7 +89,7 @@ def identity_at(part: FetchedPartition, offset: int) -> RecordIdentity | None:
     for batch in part.all_batches:
         for record in batch.records() if batch.base_offset <= offset < batch.next_offset else ():
             if record.offset == offset:
-                is_delivered = any(delivered is batch for delivered in part.batches)
+                is_delivered = any(delivered.base_offset == batch.base_offset for delivered in part.batches)
                 digest = fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
                 return RecordIdentity(batch.epoch, digest)
     return None

@@ -10,7 +10,7 @@ import struct
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 
-from moldau.core.protocol.batch import CONTROL, RecordBatch
+from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.messages.fetch import AbortedTransaction
 
 _MARKER = struct.Struct(">hh")  # a control record's key: version, type
@@ -19,9 +19,6 @@ _ABORT = 0
 
 def committed_batches(batches: Iterable[RecordBatch], aborted: Sequence[AbortedTransaction]) -> Iterator[RecordBatch]:
     """Yield the data batches, and skip control batches and the batches of `aborted` transactions."""
-    if not aborted:
-        yield from [batch for batch in batches if not batch.attributes & CONTROL]
-        return
     to_come = deque(sorted(aborted, key=lambda transaction: transaction.first_offset))
     aborting: set[int] = set()
     for batch in batches:

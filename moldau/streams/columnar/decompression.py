@@ -14,8 +14,11 @@ import cramjam
 import numpy as np
 import numpy.typing as npt
 
-from moldau.core.protocol.batch import CODEC_MASK, HEADER_SIZE, LENGTH_FROM, RecordBatch
+from moldau.client.consumer.fetched_batches import Batches
+from moldau.core.protocol.batch import CODEC_MASK, HEADER_SIZE, LENGTH_FROM
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, by_name, decompress
+from moldau.streams.columnar.batch_table import ATTRIBUTES, BatchTable, total_size
+from moldau.streams.columnar.kernel_loading import load_kernels
 
 Octets = npt.NDArray[np.uint8]
 
@@ -35,22 +38,24 @@ _REUSED_BYTES = range(1 << 20, 40 << 20)
 _unused: deque[Octets] = deque(maxlen=1)
 
 
-def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
-    """Decompress batches into one buffer, and return it with each batch's end. Raise CorruptData on bad input."""
-    if batches and all(batch.length < _SMALL_BYTES and not batch.attributes & CODEC_MASK for batch in batches):
+def decompressed(runs: Sequence[Batches]) -> tuple[Octets, npt.NDArray[np.int64]]:
+    """Decompress runs of batches into one buffer, and return it with each batch's end.
+
+    Raise CorruptData on bad input.
+    """
+    if len(runs) == 1 and isinstance(runs[0], list) and _are_small_and_plain(runs[0]):
         bodies = [
             batch.buffer[batch.position + HEADER_SIZE : batch.position + LENGTH_FROM + batch.length]
-            for batch in batches
+            for batch in runs[0]
         ]
-        return np.frombuffer(bytearray().join(bodies), np.uint8), list(accumulate(map(len, bodies)))
-    output = _Output(sum(batch.size * (_USUAL_RATIO if batch.codec else 1) for batch in batches) + _BLOCK_BYTES)
-    ends = []
-    for batch in batches:
-        packed, codec = batch.data()[HEADER_SIZE:], batch.codec
-        if codec != _LZ4 or not output.append_lz4(packed):
-            output.append(decompress(codec, packed) if codec else packed)
-        ends.append(output.size)
-    return output.finish(), ends
+        return np.frombuffer(bytearray().join(bodies), np.uint8), np.fromiter(accumulate(map(len, bodies)), np.int64)
+    output = _Output(sum(total_size(run) * (_USUAL_RATIO if run[0].codec else 1) for run in runs if run) + _BLOCK_BYTES)
+    ends = [output.append_table(run) if isinstance(run, BatchTable) else output.append_batches(run) for run in runs]
+    return output.finish(), np.concatenate(ends)
+
+
+def _are_small_and_plain(batches: Batches) -> bool:
+    return all(batch.length < _SMALL_BYTES and not batch.attributes & CODEC_MASK for batch in batches)
 
 
 class _Output:
@@ -75,6 +80,34 @@ class _Output:
         self._reserve(len(data))
         self._array.data[self.size : self.size + len(data)] = data
         self.size += len(data)
+
+    def append_batches(self, batches: Batches) -> npt.NDArray[np.int64]:
+        """Append the records of batches, and return the end of each batch."""
+        return np.array([self._append_records(batch.codec, batch.data()[HEADER_SIZE:]) for batch in batches], np.int64)
+
+    def append_table(self, table: BatchTable) -> npt.NDArray[np.int64]:
+        """Append the records of a table's batches, and return the end of each batch."""
+        kernels = load_kernels("batch_kernels")
+        assert kernels is not None
+        ends = np.empty(len(table), np.int64)
+        done = 0
+        while done < len(table):
+            attributes, begin, size = table.rows[done, ATTRIBUTES:].tolist()
+            codec = attributes & CODEC_MASK
+            if codec in kernels.CODECS:
+                count, self.size = kernels.unpack(table.data, table.rows[done:], self._array, self.size, ends[done:])
+                done += count
+                if count:
+                    continue
+            ends[done] = self._append_records(codec, table.data.data[begin : begin + size])
+            done += 1
+        return ends
+
+    def _append_records(self, codec: int, packed: memoryview) -> int:
+        """Append the records of one batch, and return their end."""
+        if codec != _LZ4 or not self.append_lz4(packed):
+            self.append(decompress(codec, packed) if codec else packed)
+        return self.size
 
     def append_lz4(self, frame: memoryview) -> bool:
         """Decompress an lz4 frame directly into the buffer, and return whether that worked.

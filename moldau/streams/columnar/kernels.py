@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from moldau.core.protocol.batch import APPEND_TIME
 from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, rarely, scanner
 
 _LINE = 10
@@ -39,19 +40,22 @@ def _varint(data: Any, at: int, end: int) -> Any:
 
 
 @scanner
-def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any) -> int:
+def read_records(data: Any, batches: Any, ends: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any) -> int:
     """Parse Kafka records into the output arrays. Return the index of the first corrupt batch, or -1.
 
-    `batches` has one row per batch: the end of its records in `data`, their count, the base offset, the base timestamp,
-    and 1 if timestamp deltas apply. `begins` and `sizes` have three rows: keys, values and headers. The size is -1 for
-    null or for no headers. In a record without headers, the header count is overwritten with a line feed, which then
-    terminates the value.
+    `batches` has the rows of a `BatchTable`, and `ends` has the end of each batch's records in `data`. `begins` and
+    `sizes` have three rows: keys, values and headers. The size is -1 for null or for no headers. In a record without
+    headers, the header count is overwritten with a line feed, which then terminates the value.
     """
     at, record, loaded = 0, np.uint64(0), 0
     for batch in range(len(batches)):
-        end, base_offset = batches[batch, 0], batches[batch, 2]
-        base_time, has_deltas = batches[batch, 3], batches[batch, 4]
-        for _ in range(batches[batch, 1]):
+        end = ends[batch]
+        base_offset = batches[batch, 1]
+        base_time = batches[batch, 2]
+        has_deltas = not batches[batch, 3] & APPEND_TIME
+        if not 0 <= batches[batch, 0] <= len(offsets) - np.int64(record):
+            return batch
+        for _ in range(batches[batch, 0]):
             size, at = _varint(data, at, end)
             if at < 0 or size < 1 or size > end - at:
                 return batch
@@ -83,6 +87,30 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
         if at != end:
             return batch
     return -1
+
+
+@scanner
+def may_have_header(data: Any, begins: Any, sizes: Any, name: Any) -> bool:
+    """Return whether a record has a header with this name, or invalid headers. Each header count must take one byte."""
+    for record in range(len(begins)):
+        prefetch(data, begins[min(record + _AHEAD_PIECES, len(begins) - 1)])
+        at = begins[record] + 1
+        end = begins[record] + sizes[record]
+        while at < end:
+            size, at = _varint(data, at, end)
+            if at < 0 or not 0 <= size < end - at:
+                return True
+            if size == len(name):
+                equal = 0
+                while equal < size and byte_at(data, at + equal) == name[equal]:
+                    equal += 1
+                if equal == size:
+                    return True
+            size, at = _varint(data, at + size, end)
+            if at < 0 or size > end - at:
+                return True
+            at += max(size, 0)
+    return False
 
 
 @scanner

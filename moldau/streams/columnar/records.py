@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
-from importlib import import_module
 from itertools import chain
 from operator import attrgetter
 from types import ModuleType
@@ -20,11 +18,13 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.client.consumer.fetched_batches import Batches
 from moldau.core.base.errors import CorruptData
-from moldau.core.protocol.batch import APPEND_TIME
+from moldau.streams.columnar.batch_table import BASE_OFFSET, COUNT, BatchTable, header_rows
 from moldau.streams.columnar.decompression import Octets, decompressed
 from moldau.streams.columnar.frames import constant_column, take_columns
 from moldau.streams.columnar.headers import headers_column, pack_headers
+from moldau.streams.columnar.kernel_loading import load_kernels as load_kernels
 
 Numbers = npt.NDArray[np.int64]
 PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
@@ -76,6 +76,33 @@ class ValueSpans(NamedTuple):
         return data, ends
 
 
+class HeaderSpans(NamedTuple):
+    """The positions of records' packed headers in a buffer.
+
+    The line feed after a value overwrites the first byte of the header count. `first_bytes` has the original bytes.
+    """
+
+    spans: ValueSpans
+    first_bytes: Octets
+
+    def taken(self, at: slice | Numbers) -> HeaderSpans:
+        """Return the headers of the records at the given indexes."""
+        return HeaderSpans(self.spans.taken(at), self.first_bytes[at])
+
+    def may_have(self, name: str) -> bool:
+        """Return False if no record has a header with this name."""
+        kernels = load_kernels()
+        if kernels is None or not self.first_bytes.tobytes().isascii():  # A count from 64 on takes several bytes.
+            return True
+        return bool(kernels.may_have_header(*self.spans, np.frombuffer(name.encode(), np.uint8)))
+
+    def to_column(self) -> pl.Series:
+        data, bounds = self.spans.concatenated()
+        present = self.spans.sizes > 0
+        data[bounds[:-1][present]] = self.first_bytes[present]
+        return ValueSpans(data, bounds[:-1], self.spans.sizes).to_column()
+
+
 def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.NDArray[Any]) -> pl.Series:
     """Build a column from the buffers of an Arrow type. It is null where `present` is false."""
     import pyarrow as pa
@@ -87,7 +114,7 @@ def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.
 class RecordColumns:
     """The records of a topic, as columns."""
 
-    __slots__ = ("_header_bytes", "_headers", "_keys", "_packed", "_spans", "_values", "offsets", "timestamps")
+    __slots__ = ("_header_spans", "_headers", "_keys", "_packed", "_spans", "_values", "offsets", "timestamps")
 
     def __init__(
         self,
@@ -96,10 +123,10 @@ class RecordColumns:
         timestamps: Numbers,
         offsets: Numbers,
         *,
-        headers: pl.Series | ValueSpans | None = None,
+        headers: pl.Series | HeaderSpans | None = None,
     ) -> None:
         self._headers = headers
-        self._header_bytes: bytes | None = None
+        self._header_spans = headers if isinstance(headers, HeaderSpans) else None
         self._keys = keys
         self._spans = values if isinstance(values, ValueSpans) else None
         self._values = None if isinstance(values, ValueSpans) else values
@@ -125,16 +152,14 @@ class RecordColumns:
     def headers(self) -> pl.Series | None:
         """The packed headers of each record, or None if no record has headers."""
         headers = self._headers
-        if isinstance(headers, ValueSpans):
+        if isinstance(headers, HeaderSpans):
             headers = self._headers = headers.to_column()
         return headers
 
     def may_have_header(self, name: str) -> bool:
         """Return False if it is certain that no record has this header. This is much faster than reading `headers`."""
-        if isinstance(self._headers, ValueSpans) and self._header_bytes is None:
-            self._header_bytes = self._headers.data.tobytes()
-        if self._header_bytes is not None:
-            return name.encode() in self._header_bytes
+        if self._header_spans is not None:
+            return self._header_spans.may_have(name)
         return self.headers is not None and self.headers.bin.contains(name.encode()).any()
 
     @property
@@ -222,14 +247,16 @@ class RecordColumns:
         at = slice(start, stop)
         return self._taken(at, self.values[at] if self._spans is None else self._spans.taken(at))
 
-    def only(self, places: Sequence[int]) -> RecordColumns:
+    def only(self, places: Sequence[int] | Numbers) -> RecordColumns:
         """Return the records at the given indexes."""
         at = np.asarray(places, dtype=np.int64)
         return self._taken(at, self._values_at(at) if self._spans is None else self._spans.taken(at))
 
     def _taken(self, at: builtins.slice | Numbers, values: Any) -> RecordColumns:
         """Return the records at the indexes `at`. The caller has already selected their `values`."""
-        headers = None if self.headers is None else self.headers[at]
+        headers = self._headers
+        if headers is not None:
+            headers = headers.taken(at) if isinstance(headers, HeaderSpans) else headers[at]
         return RecordColumns(self.keys[at], values, self.timestamps[at], self.offsets[at], headers=headers)
 
 
@@ -263,16 +290,9 @@ def merged_columns(parts: Sequence[FetchedPartition], *, uses_kernels: bool) -> 
 
 def record_count(part: FetchedPartition) -> int:
     """Return the number of records in the fetched batches, including any before the fetch position."""
+    if type(part.batches) is BatchTable:
+        return int(part.batches.rows[:, COUNT].sum())
     return sum(map(attrgetter("count"), part.batches))
-
-
-@cache
-def load_kernels(module: str = "kernels") -> ModuleType | None:
-    """Import a kernel module of this package. Return None if Numba is not installed."""
-    try:
-        return import_module(f"{__package__}.{module}")
-    except ImportError:
-        return None
 
 
 def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
@@ -294,29 +314,24 @@ def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[R
 
     Also return, for each record of the batches, whether it was kept.
     """
-    fetched = [batch for part in parts for batch in part.batches]
-    data, ends = decompressed(fetched)
-    described: list[int] = []
-    for batch, begin, end in zip(fetched, [0, *ends], ends, strict=False):
-        if not 0 <= batch.count <= end - begin:
-            raise CorruptData(f"a batch of {end - begin} bytes cannot hold {batch.count} records")
-        if batch.attributes & APPEND_TIME:
-            described += end, batch.count, batch.base_offset, batch.max_timestamp, 0
-        else:
-            described += end, batch.count, batch.base_offset, batch.base_timestamp, 1
-    batches = np.array(described, np.int64).reshape(-1, 5)
-    count = int(batches[:, 1].sum())
+    runs: list[Batches] = [part.batches for part in parts]
+    if BatchTable not in map(type, runs):  # Each run has a fixed cost, and live input has many parts of one batch.
+        runs = [list(chain.from_iterable(runs))]
+    data, ends = decompressed(runs)
+    batches = np.concatenate(list(map(header_rows, runs)))
+    counts = list(map(record_count, parts))
+    if not 0 <= (count := sum(counts)) <= len(data):
+        raise CorruptData(f"batches of {len(data)} bytes cannot hold {count} records")
     begins, sizes = np.empty((3, count), np.int64), np.empty((3, count), np.int64)
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
-    if (corrupt := kernels.read_records(data, batches, begins, sizes, timestamps, offsets)) >= 0:
-        raise CorruptData(f"a record of the batch at offset {fetched[corrupt].base_offset} is corrupt")
+    if (corrupt := kernels.read_records(data, batches, ends, begins, sizes, timestamps, offsets)) >= 0:
+        raise CorruptData(f"a record of the batch at offset {batches[corrupt, BASE_OFFSET]} is corrupt")
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
     cells = None
     if headers.sizes.max(initial=0) > 0:
-        copied, bounds = headers.concatenated()
-        cells = ValueSpans(copied, bounds[:-1], headers.sizes)
+        cells = HeaderSpans(headers, data[headers.begins])
         # End each value with a line feed. The kernel does this only for records without headers.
         data[headers.begins] = _LINE
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
-    new = offsets >= np.repeat([part.position for part in parts], list(map(record_count, parts)))
-    return records if new.all() else records.only(np.flatnonzero(new).tolist()), new
+    new = offsets >= np.repeat([part.position for part in parts], counts)
+    return records if new.all() else records.only(np.flatnonzero(new)), new
