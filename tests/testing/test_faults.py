@@ -22,7 +22,15 @@ from moldau.testing.threaded import ThreadedBroker
 from tests.support.log.log_batches import make_batch
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire, frame
-from tests.support.wire.simple_requests import Place, Topic, fetch_one, fetch_request, produce, produce_request
+from tests.support.wire.simple_requests import (
+    Place,
+    Topic,
+    fetch_one,
+    fetch_partition,
+    fetch_request,
+    produce,
+    produce_request,
+)
 
 BATCH = make_batch()
 NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -156,8 +164,7 @@ def test_the_broker_serves_on_after_a_client_abandons_a_delayed_response(
     for offset in (0, 1):
         fault = faults.delay("Fetch", 60.0)
         with Wire("127.0.0.1", broker.port) as wire:
-            request = fetch_request(Topic(topic), max_wait_ms=30_000)
-            request.topics[0].partitions[0].fetch_offset = offset
+            request = fetch_request(Topic(topic), fetch_partition(0, offset), max_wait_ms=30_000)
             wire.send(request, 12)
             fault.wait()
     with Wire("127.0.0.1", broker.port) as wire:

@@ -22,6 +22,7 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import primitives
+from moldau.core.protocol.interned_structs import ITEMS_MAX, ITEMS_MIN, interned_structs
 from moldau.core.protocol.primitives import MAX_ARRAY, MAX_ITEMS, MAX_TAGS, SHORT_LIMIT
 from moldau.core.protocol.schema import FieldSpec, schema_of
 
@@ -453,6 +454,8 @@ class DecoderSource:
             self._numbers(FIXED[item.type], target, count)
             return
         self._write(f"{target} = []")
+        if field.interned and item.struct is not None:
+            self._interned(item.struct, target, count, least)
         # For short arrays, a while loop is cheaper than a range.
         self._write(f"while {count} > 1:" if self.flexible else f"while {count}:")
         self.depth += 1
@@ -465,6 +468,19 @@ class DecoderSource:
             self._flush()
         self._write(f"{target}.append({element})")
         self.depth -= 1
+
+    def _interned(self, cls: type[Any], target: str, count: str, size: int) -> None:
+        """Emit code that tries to look up all items of an array. If that succeeds, `count` leaves none to decode."""
+        fields = tuple(
+            (field.name, FIXED[field.type])
+            for field in schema_of(cls).fields
+            if field.versions.covers(self.version) and not field.tagged.covers(self.version)
+        )
+        read = self._constant(interned_structs(cls, fields, self.flexible).read, "read_interned")
+        self._write(f"if {ITEMS_MIN} <= {count} <= {ITEMS_MAX}:")
+        self._write(f"    {target} = {read}(buf, p, {count} - {int(self.flexible)})")
+        self._write(f"    p += {size} * len({target})")
+        self._write(f"    {count} -= len({target})")
 
     def _numbers(self, code: str, target: str, count: str) -> None:
         """Emit code that reads an array of numbers with one struct call."""

@@ -384,12 +384,28 @@ class EncoderSource:
         element = self._local("x")
         self._write(f"for {element} in {value}:")
         self.depth += 1
-        if item.struct is not None:
+        if item.struct is not None and field.memoized:
+            self._memoized(item.struct, element)
+        elif item.struct is not None:
             self._struct(item.struct, element)
         else:
             self._value(item, element)
         self._flush()
         self.depth -= 1 + deeper
+
+    def _memoized(self, cls: type[Any], element: str) -> None:
+        """Emit code that writes an array's item. An item of a subclass is encoded once, and must hold no file slice."""
+        start = self._local("start")
+        is_shared = f"type({element}) is not {self._constant(cls)}"
+        self._write(f"if {is_shared}:")
+        self._write(f"    if {element}.encoded:")
+        self._write(f"        out.append({element}.encoded)")
+        self._write("        continue")
+        self._write(f"    {start} = len(out)")
+        self._struct(cls, element)
+        self._flush()
+        self._write(f"if {is_shared}:")
+        self._write(f"    {element}.encoded = join(out[{start}:])")
 
     def _numbers(self, code: str, value: str) -> None:
         """Emit code that writes an array of numbers with one struct call."""

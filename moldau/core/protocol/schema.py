@@ -86,6 +86,8 @@ class FieldOptions(TypedDict, total=False):
     tagged: str
     ignorable: bool  # if True, encoding silently drops the field in versions that lack it
     entity: EntityType
+    interned: bool  # for an array: the decoder reuses equal items (see `interned_structs`)
+    memoized: bool  # for an array: an item of a subclass keeps its bytes in `encoded`, and is encoded only once
 
 
 class FieldSpec:
@@ -99,7 +101,9 @@ class FieldSpec:
         "default",
         "entity",
         "ignorable",
+        "interned",
         "item",
+        "memoized",
         "name",
         "nullable",
         "struct",
@@ -127,6 +131,8 @@ class FieldSpec:
         self.tagged = NO_VERSIONS if self.tag is None else parse_versions(more.get("tagged", versions))
         self.ignorable = more.get("ignorable", False)
         self.entity = more.get("entity")
+        self.interned = more.get("interned", False)
+        self.memoized = more.get("memoized", False)
         self.item = item
         self.struct = struct
         self.default = more.get("default", UNSET)
@@ -309,6 +315,7 @@ def _declare(
         module=cls.__module__,
         namespace={"__doc__": cls.__doc__ or schema.name, "__qualname__": cls.__qualname__, "__schema__": schema},
         frozen=frozen,
+        cache_hash=frozen,
         gc=False,  # safe, because messages never contain reference cycles
     )
     return cast("type[T]", struct_class)

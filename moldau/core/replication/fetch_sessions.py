@@ -17,6 +17,7 @@ from typing import Any, Protocol
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.peer_contact import PeerContact
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchTopic, ForgottenTopic, PartitionData
+from moldau.core.replication.idle_partitions import IdleResultBudget
 
 NO_SESSION = 0
 FULL_EPOCH = 0  # a full fetch that asks for a new session
@@ -115,6 +116,7 @@ class FetchSession:
     waiter: SessionWaiter | None = None
     contact: PeerContact = field(default_factory=PeerContact)
     _turn: int = 0
+    _rights: object = None
 
     def add(self, topic: str, topic_id: bytes, asked: FetchPartition) -> SessionPartition:
         """Add a new partition, last in the response order."""
@@ -171,6 +173,12 @@ class FetchSession:
         """
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
+            self.due = dict.fromkeys(self.partitions.values())
+
+    def set_rights(self, rights: object) -> None:
+        """Record what decides the client's access. If it has changed, queue all partitions, so that each is checked."""
+        if rights != self._rights:
+            self._rights = rights
             self.due = dict.fromkeys(self.partitions.values())
 
     def due_in_order(self) -> list[SessionPartition]:
@@ -246,6 +254,7 @@ class FetchSessionCache:
         self.bytes_used = 0
         self.partitions = 0
         self.evictions = 0
+        self.idle_results = IdleResultBudget()  # for the consumers without a session
 
     def __len__(self) -> int:
         return len(self._sessions)

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import force_setattr
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
@@ -334,8 +335,8 @@ def _make_known(topic: Any, random: Random) -> None:
     for thing in (topic, *topic.partitions):
         for name in [field.name for field in schema_of(type(thing)).fields]:
             if name in ("topic", "name", "topic_name"):
-                setattr(thing, name, raft_messages.TOPIC)
+                force_setattr(thing, name, raft_messages.TOPIC)
             elif name in ("partition", "partition_index"):
-                setattr(thing, name, 0)
+                force_setattr(thing, name, 0)
             elif name.endswith("_epoch") and name != "last_fetched_epoch":
-                setattr(thing, name, random.randrange(5))
+                force_setattr(thing, name, random.randrange(5))

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
+from msgspec.structs import force_setattr
+
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.api_spec import ApiSpec, ListenerKind
 from moldau.core.protocol.encoder_generator import CannotEncode
@@ -71,15 +73,15 @@ def plausible(made: Any, version: int, world: World, random: Random) -> None:
         if not field.versions.covers(version):
             continue
         if field.name in SAFE:
-            setattr(made, field.name, SAFE[field.name](random))
+            force_setattr(made, field.name, SAFE[field.name](random))
         elif field.type == "records" and random.random() < 0.9:
-            setattr(made, field.name, batches.build([b"v" * random.randrange(200)] * random.randint(1, 4)))
+            force_setattr(made, field.name, batches.build([b"v" * random.randrange(200)] * random.randint(1, 4)))
         elif field.entity == "topicName" and isinstance(value, str) and random.random() < 0.8:
-            setattr(made, field.name, world.topic)
+            force_setattr(made, field.name, world.topic)
         elif field.entity == "groupId" and isinstance(value, str) and random.random() < 0.8:
-            setattr(made, field.name, world.group)
+            force_setattr(made, field.name, world.group)
         elif field.name == "topic_id" and random.random() < 0.8:
-            setattr(made, field.name, world.topic_id)
+            force_setattr(made, field.name, world.topic_id)
         elif isinstance(value, list):
             for item in value:
                 if field.struct is not None or (field.item is not None and field.item.struct is not None):

@@ -30,7 +30,7 @@ class ReplicaState:
     replica_epoch: int = int64("15+", default=-1)
 
 
-@struct
+@struct(frozen=True)
 class FetchPartition:
     partition: int = int32()
     current_leader_epoch: int = int32("9+", default=-1, ignorable=True)
@@ -46,7 +46,7 @@ class FetchPartition:
 class FetchTopic:
     topic: str = string("4-12", ignorable=True, entity="topicName")
     topic_id: bytes = uuid("13+", ignorable=True)
-    partitions: list[FetchPartition] = array(FetchPartition)
+    partitions: list[FetchPartition] = array(FetchPartition, interned=True)
 
 
 @struct
@@ -137,7 +137,7 @@ class PartitionData:
 class FetchableTopicResponse:
     topic: str = string("4-12", ignorable=True, entity="topicName")
     topic_id: bytes = uuid("13+", ignorable=True)
-    partitions: list[PartitionData] = array(PartitionData)
+    partitions: list[PartitionData] = array(PartitionData, memoized=True)
 
 
 @struct

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from moldau.core.coordinators.group.coordinator import GroupCoordinator
     from moldau.core.metadata.configs.config_view import ConfigView
     from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.replication.idle_partitions import IdlePartitions
     from moldau.core.replication.replica_manager import ReplicaManager
     from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator
     from moldau.core.server.config.broker_config import BrokerConfig
@@ -45,6 +46,7 @@ class RequestContext(ClientIdentity):
         "denials",
         "forwarded",
         "hang_up",
+        "idle_partitions",
         "local_address",
         "on_closed",
         "token_login",
@@ -60,6 +62,7 @@ class RequestContext(ClientIdentity):
         self.token_login = False  # the forwarded principal used a delegation token
         self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
         self.writable: WritableTopics | None = None  # maintained by the ACL check of Produce
+        self.idle_partitions: IdlePartitions | None = None  # created by the first Fetch of many partitions
         self._client: ClientMeters | None = None  # cache for `client`
         self.on_closed: Callable[[], None] | None = None  # called when the connection closes
         self.hang_up: Callable[[str], None] = do_nothing  # closes the connection, given a reason
@@ -72,6 +75,8 @@ class RequestContext(ClientIdentity):
         self.token_login = self.by_token
         self.authentication = self.on_closed = None
         self.hang_up = do_nothing
+        if self.idle_partitions is not None:
+            self.idle_partitions.clear()
 
     @property
     def by_token(self) -> bool:

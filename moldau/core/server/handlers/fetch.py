@@ -69,7 +69,7 @@ def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, ver
         ctx.services.fetch_sessions.invalidate_offsets(reading.follower, request.topics)
     reading.read()
     finish = open_session if epoch == FULL_EPOCH else None
-    if not reading.enough and reading.wait_ms > 0 and reading.partitions:
+    if not reading.enough and reading.wait_ms > 0 and (reading.partitions or reading.idle):
         return DelayedFetch(reading, ctx.services.loop, finish)
     if finish is not None:
         finish(reading)

@@ -398,6 +398,7 @@ class PartitionTask:
         if shared is not None and not isinstance(log.writes.in_flight, PausedWrite):
             if not log.has_remote_start and manifest.start_offset < log.start_offset <= shared:
                 log.extend_to_remote(manifest.start_offset, is_stored=False)
+                self.replica.notify_fetchers()
             if not self._context.url_problem():
                 retention.delete_local_copies(log, shared, self._context.clock.wall_ms(), self._hurry)
         earliest = min(manifest.start_offset, log.start_offset)

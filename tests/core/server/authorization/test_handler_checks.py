@@ -13,13 +13,17 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from moldau.core.server.handlers.common import fetch_reader
 from moldau.security.acl import AclOperation, AclResourceType, PatternType
 from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, allow, topic_id
 from tests.support.wire.connection import Wire
 
 
 @pytest.mark.parametrize("version", [12, 18])
-def test_a_fetch_session_follows_changes_of_access(me: Wire, stranger: Wire, version: int) -> None:
+def test_fetches_with_and_without_a_session_follow_changes_of_access(
+    me: Wire, stranger: Wire, version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fetch_reader, "IDLE_PARTITIONS_MIN", 1)
     ids = {name: topic_id(me, name) for name in ("secret", "open")}
     rows = [FetchTopic(name, ids[name], [FetchPartition(0, partition_max_bytes=1000)]) for name in ids]
 
@@ -37,9 +41,12 @@ def test_a_fetch_session_follows_changes_of_access(me: Wire, stranger: Wire, ver
     assert codes(fetch(first.session_id, 1, [])).get("secret") == TOPIC_DENIED
     allow(me, STRANGER, AclResourceType.TOPIC, "secret", AclOperation.READ)
     assert codes(fetch(first.session_id, 2, [])).get("secret", 0) == 0
+    assert codes(fetch(0, -1, rows)) == {"secret": 0, "open": 0}
     meant = delete_acls.DeleteAclsFilter(AclResourceType.TOPIC, "secret", PatternType.LITERAL, None, STRANGER, 1, 1)
     gone = me.call(delete_acls.DeleteAclsRequest([meant]), delete_acls.DeleteAclsResponse, 3)
     assert len(gone.filter_results[0].matching_acls) == 1
+    assert codes(fetch(first.session_id, 3, [])) == {"secret": 29}
+    assert codes(fetch(0, -1, rows)) == {"secret": 29, "open": 0}
     assert codes(fetch(0, 0, rows)) == {"secret": 29, "open": 0}
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from msgspec.structs import force_setattr
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.api_keys import APIS
@@ -44,7 +45,7 @@ class Filler:
         made = cls()
         for field in schema_of(cls).fields:
             if field.versions.covers(self.version) and field.struct is None:
-                setattr(made, field.name, self.value(field))
+                force_setattr(made, field.name, self.value(field))
         return made
 
     def value(self, field: FieldSpec) -> Any:

@@ -280,7 +280,7 @@ def test_only_partitions_that_moved_are_looked_at_again(held: Held, monkeypatch:
             held.broker.turns(1)
         produce(held.wire, Place(topic, 9), SMALL)
         reader.receive(sent, FetchResponse, 12)
-        assert looked == [7, 9, *range(50)]
+        assert looked == [7, 9, 7, 9]
 
 
 # -- refusals

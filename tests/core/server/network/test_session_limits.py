@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.protocol.primitives import MAX_ITEMS
@@ -20,7 +19,14 @@ from tests.support.brokers.session_server import IDLE_MS, STALL_MS, SessionServe
 from tests.support.log.log_batches import make_batch
 from tests.support.scale import only_in_prove
 from tests.support.wire.connection import Closed, Wire, frame
-from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce, produce_request
+from tests.support.wire.simple_requests import (
+    Topic,
+    fetch_partition,
+    fetch_request,
+    new_topic,
+    produce,
+    produce_request,
+)
 
 BATCH = make_batch()
 # Each event loop has its own flow control.
@@ -87,8 +93,7 @@ def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) 
     assert partition is not None
     file = partition.log.segments[0].file
     assert file is not None
-    request = FetchRequest(topics=fetch_request(topic).topics, max_bytes=15 << 20, max_wait_ms=0, min_bytes=1)
-    request.topics[0].partitions[0].partition_max_bytes = 15 << 20
+    request = fetch_request(topic, fetch_partition(partition_max_bytes=15 << 20), max_bytes=15 << 20)
     wire.send(request, 12)
     server.until(lambda: file.references > 1)
     wire.close()

@@ -27,6 +27,7 @@ from moldau.core.protocol.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
+from moldau.core.replication.idle_partitions import IdlePartitions
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.replica_manager import LedPartition
@@ -42,6 +43,7 @@ UNCHECKED = -1  # the leader epoch that a reader sends if it does not know the e
 READ_COMMITTED = 1
 
 WEIGHT_EACH = 400  # bytes of memory that one partition of a waiting request takes
+IDLE_PARTITIONS_MIN = 4  # for a request with fewer partitions, remembering the idle ones costs more than it saves
 
 # A client may produce with acks=1 and fetch at once, before the records are synced and readable. If the fetch's maximum
 # wait is below HURRY_MS, it is extended to SYNC_WAIT_MS, so that the fetch returns these records.
@@ -56,6 +58,8 @@ def deduplicate_partitions(request: FetchRequest) -> None:
     """Deduplicate partitions: each keeps its first place in the request and its last fetch offset."""
     topics = request.topics
     if len(topics) > 1 and len({(topic.topic, topic.topic_id) for topic in topics}) < len(topics):
+        if _are_distinct(topics):
+            return
         last = {(topic.topic, topic.topic_id, part.partition): part for topic in topics for part in topic.partitions}
         request.topics = pieces = list[FetchTopic]()
         for (name, topic_id, _), part in last.items():
@@ -64,8 +68,25 @@ def deduplicate_partitions(request: FetchRequest) -> None:
             pieces[-1].partitions.append(part)
         return
     for topic in topics:
-        if len(topic.partitions) > 1:
-            topic.partitions = list({part.partition: part for part in topic.partitions}.values())
+        parts = topic.partitions
+        if len(parts) > 1 and len({part.partition for part in parts}) < len(parts):
+            topic.partitions = list({part.partition: part for part in parts}.values())
+
+
+def _are_distinct(topics: list[FetchTopic]) -> bool:
+    """Return whether no partition occurs twice, and no entry is empty or could be merged with the previous one.
+
+    librdkafka rotates its partitions, so the first topic of its requests is usually also the last.
+    """
+    indexes: dict[tuple[str, bytes], list[int]] = {}
+    previous = None
+    for topic in topics:
+        key = topic.topic, topic.topic_id
+        if key == previous or not topic.partitions:
+            return False
+        indexes.setdefault(key, []).extend([part.partition for part in topic.partitions])
+        previous = key
+    return all(len(set(of_topic)) == len(of_topic) for of_topic in indexes.values())
 
 
 class FetchReader:
@@ -73,11 +94,13 @@ class FetchReader:
 
     __slots__ = (
         "_bytes_max",
+        "_idle_count",
         "_max_wait_ms",
         "bytes_min",
         "ctx",
         "enough",
         "follower",
+        "idle",
         "offset_unrecorded",
         "partitions",
         "records_follower_offsets",
@@ -102,7 +125,10 @@ class FetchReader:
         # far yet.
         self.offset_unrecorded = False
         self.response = FetchResponse()
-        self.partitions: dict[LocalReplica, FetchPartition] = {}  # the partitions that may yield records
+        # Each partition that may yield records is in one of the next two fields.
+        self.partitions: dict[LocalReplica, FetchPartition] = {}
+        self.idle: IdlePartitions | None = None
+        self._idle_count = 0  # how many results of `idle` this read has used or added
         self.size = 0
         self.syncing = False  # whether a partition has records that become readable after a sync or a download
         self.enough = False
@@ -115,7 +141,11 @@ class FetchReader:
         by_id = self.version >= TOPIC_IDS_SINCE
         unknown: list[FetchableTopicResponse] = []
         failed = False
-        for topic in self.request.topics:
+        topics = self.request.topics
+        if len(topics) != 1 or len(topics[0].partitions) >= IDLE_PARTITIONS_MIN:
+            self.idle = self._idle_partitions()
+        allowed: list[FetchTopic] = []
+        for topic in topics:
             hosted = replicas.by_id.get(topic.topic_id) if by_id else replicas.by_name.get(topic.topic)
             if authorizer is not None and not self.may_read(topic.topic, topic.topic_id):
                 denied = [partition_error(part.partition, DENIED, []) for part in topic.partitions]
@@ -126,10 +156,47 @@ class FetchReader:
                 unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, absent))
             else:
                 failed |= self._read_topic(topic, hosted, unknown)
+                allowed.append(topic)
+        if self.idle is not None and len(self.idle) > self._idle_count:
+            self.idle.keep_only((topic.topic or topic.topic_id, part) for topic in allowed for part in topic.partitions)
         self._add_last(unknown)
         if self.syncing:
             self.wait_for_sync()
         self.enough = failed or self.size >= self.bytes_min
+
+    def _idle_partitions(self) -> IdlePartitions | None:
+        """Return the connection's remembered results that are valid for this request, or None if it cannot use any."""
+        ctx, request = self.ctx, self.request
+        # Each read of a follower reports its progress, and a negative size limit affects the first partition read.
+        if self.follower >= 0 or self._bytes_max < 0:
+            return None
+        idle = ctx.idle_partitions
+        if idle is None:
+            if sum(len(topic.partitions) for topic in request.topics) < IDLE_PARTITIONS_MIN:
+                return None
+            idle = ctx.idle_partitions = IdlePartitions(ctx.services.fetch_sessions.idle_results)
+        if idle.on_changed is not None:
+            return None
+        # Metadata can change a result without a notification, for example by adding replicas.
+        metadata_offset = ctx.services.controller.image.offset
+        idle.require((self.version, request.isolation_level, bool(request.rack_id), metadata_offset))
+        if self._is_in_a_hurry():
+            idle.forget_uncommitted()  # reading these partitions sets `syncing`
+        return idle
+
+    def _is_idle(self, partition: LocalReplica, part: FetchPartition, answer: PartitionData) -> bool:
+        """Return whether a result has no records, and stays the same until the partition notifies its waiters."""
+        log = partition.log
+        return (
+            part.fetch_offset == self.readable(partition) >= log.start_offset
+            and not must_respond(answer)
+            and log.damage is None
+            and (log.end_offset > 0 or not log.config.remote_storage_enable)  # see `_may_be_remote`
+            and not (self.request.rack_id and partition.in_sync is not None)  # a nearer replica may catch up
+        )
+
+    def _is_in_a_hurry(self) -> bool:
+        return self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
 
     def readable(self, partition: LocalReplica) -> int:
         """Return the offset up to which this client may read."""
@@ -155,8 +222,7 @@ class FetchReader:
 
         This affects only a fetch that would otherwise return almost at once.
         """
-        in_a_hurry = self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
-        if in_a_hurry and not self.size:
+        if self._is_in_a_hurry() and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
 
     def new_pass(self) -> FetchReader:
@@ -179,7 +245,7 @@ class FetchReader:
 
     def forget(self) -> None:
         """Drop the response and release its file slices; keep the request."""
-        for topic in self.response.responses:
+        for topic in self.response.responses if self.size else ():
             for part in topic.partitions:
                 if part.records:
                     part.records.release()
@@ -200,7 +266,14 @@ class FetchReader:
         answers = FetchableTopicResponse(topic.topic, topic.topic_id)
         absent: list[PartitionData] = []
         failed = False
+        idle, key = self.idle, topic.topic or topic.topic_id
+        remembered = None if idle is None else idle.results.get(key)
+        idle_count = 0
         for part in topic.partitions:
+            if remembered is not None and (result := remembered.get(part)) is not None:
+                answers.partitions.append(result)
+                idle_count += 1
+                continue
             index = part.partition
             if not 0 <= index < len(hosted):
                 absent.append(partition_error(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []))
@@ -209,13 +282,21 @@ class FetchReader:
             if partition is None:
                 answer = self.not_leader(topic.topic, topic.topic_id, index)
             else:
-                self.partitions[partition] = part
                 answer = self.read_partition(partition, part)
+                if (
+                    idle is not None
+                    and self._is_idle(partition, part, answer)
+                    and idle.add(key, partition, part, answer)
+                ):
+                    idle_count += 1
+                else:
+                    self.partitions[partition] = part
                 if self.follower >= 0 and answer.records:
                     self.record_replicated_bytes(partition, len(answer.records))
             if answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0:
                 failed = True
             answers.partitions.append(answer)
+        self._idle_count += idle_count
         if answers.partitions:
             self.response.responses.append(answers)
         if absent:
@@ -471,7 +552,7 @@ class DelayedFetch(Pending[FetchResponse]):
     """A sessionless fetch that waits for data. It tracks the bytes available in each partition that changed.
 
     A request may name 100,000 partitions, so only the changed partitions are checked during the wait. When the wait
-    ends, all partitions are read again for the response.
+    ends, all but the idle partitions are read again for the response.
     """
 
     __slots__ = ("_finish", "_look", "_loop", "_moved", "_needs_min_bytes", "_reading", "_sizes", "_timer")
@@ -496,7 +577,15 @@ class DelayedFetch(Pending[FetchResponse]):
         self._look: asyncio.Handle | None = None
         for partition in reading.partitions:
             partition.waiters_of(reading.follower)[self] = None
+        if reading.idle is not None:
+            reading.idle.on_changed = self._take_over
         self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
+
+    def _take_over(self, partition: LocalReplica, part: FetchPartition) -> None:
+        """Watch a partition that is no longer idle, and react to its change."""
+        self._reading.partitions[partition] = part
+        partition.fetch_waiters[self] = None
+        self.advanced(partition)
 
     def advanced(self, partition: LocalReplica) -> None:
         """React to a change in a partition's readable range: respond, or schedule a size check."""
@@ -507,7 +596,8 @@ class DelayedFetch(Pending[FetchResponse]):
             if ends_wait(partition, part):
                 self._answer()
             elif self._look is None and part.fetch_offset < self._reading.readable(partition):
-                if len(self._reading.partitions) > 1:  # the same write or sync may be about to advance the others
+                # The same write or sync may be about to advance the other partitions.
+                if len(self._reading.partitions) > 1 or self._reading.idle:
                     self._look = self._loop.call_soon(self._answer)
                 else:
                     self._answer()
@@ -537,7 +627,7 @@ class DelayedFetch(Pending[FetchResponse]):
             self._answer()
 
     def _answer(self) -> None:
-        """Stop waiting, read all partitions again, and send the response."""
+        """Stop waiting, read the request again, and send the response."""
         if not self.done:
             self._leave()
             reading = self._reading.new_pass()
@@ -550,6 +640,8 @@ class DelayedFetch(Pending[FetchResponse]):
         self._timer.cancel()
         if self._look is not None:
             self._look.cancel()
+        if self._reading.idle is not None:
+            self._reading.idle.on_changed = None
         for partition in self._reading.partitions:
             partition.waiters_of(self._reading.follower).pop(self, None)
 

@@ -77,6 +77,8 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
     session.set_follower_epoch(request.replica_state.replica_epoch)
+    if ctx.services.authorizer is not None:
+        session.set_rights((ctx.services.authorizer, ctx.principal_groups))
     looked = IncrementalFetchReader(FetchReader(ctx, request, version), session)
     looked.reading.records_follower_offsets = True
     looked.look()
@@ -99,6 +101,8 @@ def open_session(reading: FetchReader) -> None:
     session = services.fetch_sessions.create(places, services.replicas.now_ms, by_id=by_id, tenant=tenant)
     if session is None:
         return
+    if reading.idle is not None:
+        reading.idle.clear()  # the session watches the partitions from now on
     session.owner = reading.ctx.principal
     session.follower = reading.follower
     session.follower_epoch = request.replica_state.replica_epoch

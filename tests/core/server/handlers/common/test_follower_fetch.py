@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 
 from moldau.core.log.config import PAGE_CACHE, LogConfig
@@ -34,7 +35,7 @@ class Copier:
         part = FetchPartition(0, epoch, self.offset, epoch, log_start, 1 << 20)
         if dice.random() < 0.1:
             wrong = dice.choice(("current_leader_epoch", "last_fetched_epoch", "fetch_offset", "partition_max_bytes"))
-            setattr(part, wrong, dice.choice((-1, 0, 1, 50)))
+            part = msgspec.structs.replace(part, **{wrong: dice.choice((-1, 0, 1, 50))})
         topics = [FetchTopic(topic_id=TOPIC_ID, partitions=[part])] if dice.random() < 0.95 else []
         request = FetchRequest(
             topics=topics, session_id=self.session, session_epoch=self.epoch, replica_state=self.state
