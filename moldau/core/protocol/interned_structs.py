@@ -7,6 +7,7 @@ fields must have fixed sizes.
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Any
 
@@ -50,4 +51,5 @@ def _splitter(size: int, count: int) -> struct.Struct:
     return struct.Struct(f"{size}s" * count)
 
 
-interned_structs = cache(InternedStructs)  # versions with the same layout share their items
+# Versions with the same layout share their items.
+interned_structs: Callable[..., InternedStructs] = cache(InternedStructs)

@@ -12,6 +12,7 @@ Every version that Kafka ever wrote can be read. Keys of other types belong to o
 from __future__ import annotations
 
 import struct
+from functools import cache, partial
 from typing import NamedTuple
 
 from moldau.core.base.ids import ZERO_UUID
@@ -37,6 +38,10 @@ NO_EXPIRY = -1
 
 _INT16 = struct.Struct(">h")
 _OFFSET_KEY_PREFIX = _INT16.pack(OFFSET_TYPE)
+# The codecs by version. A commit needs them for each partition, and these lookups are faster than the general ones.
+_key_encoder = cache(partial(codec.encoder, OffsetCommitKey))
+_key_decoder = cache(partial(codec.decoder, OffsetCommitKey))
+_value_encoder = cache(partial(codec.encoder, OffsetCommitValue))
 
 
 class OffsetKey(NamedTuple):
@@ -71,7 +76,7 @@ def group_tombstone(group_id: str) -> CoordinatorRecord:
 
 def offset_key(key: OffsetKey) -> bytes:
     message = OffsetCommitKey(*key)
-    return _OFFSET_KEY_PREFIX + codec.encoder(OffsetCommitKey, 0)(message)
+    return _OFFSET_KEY_PREFIX + _key_encoder(0)(message)
 
 
 def offset_value(offset: OffsetAndMetadata) -> bytes:
@@ -86,7 +91,7 @@ def offset_value(offset: OffsetAndMetadata) -> bytes:
         topic_id=offset.topic_id,
         is_copied=offset.is_copied,
     )
-    return _INT16.pack(version) + codec.encoder(OffsetCommitValue, version)(message)
+    return _INT16.pack(version) + _value_encoder(version)(message)
 
 
 def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
@@ -96,7 +101,7 @@ def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
     """
     kind = leading_int16(key)
     if kind in (OFFSET_TYPE, LEGACY_OFFSET_TYPE):
-        offset, _ = codec.decoder(OffsetCommitKey, 0)(key, 2, len(key))
+        offset, _ = _key_decoder(0)(key, 2, len(key))
         return OffsetKey(offset.group, offset.topic, offset.partition)
     if kind == GROUP_TYPE:
         group, _ = codec.decoder(GroupMetadataKey, 0)(key, 2, len(key))

@@ -28,10 +28,10 @@ def record(transactional_id: str, transaction: TransactionMetadata | None) -> Co
 def _value(transaction: TransactionMetadata) -> TransactionLogValue:
     """Convert a transaction's metadata to a record value."""
     topics: dict[str, list[int]] = {}
-    for topic, partition in sorted(transaction.partitions):
+    for topic, partition in transaction.partitions:
         topics.setdefault(topic, []).append(partition)
     # Kafka writes null in the Empty state, and an empty list after a completed transaction.
-    partitions = [PartitionsSchema(topic, indexes) for topic, indexes in topics.items()]
+    partitions = [PartitionsSchema(topic, sorted(topics[topic])) for topic in sorted(topics)]
     return TransactionLogValue(
         producer_id=transaction.producer_id,
         previous_producer_id=transaction.previous_producer_id,

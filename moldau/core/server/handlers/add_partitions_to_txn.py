@@ -61,12 +61,11 @@ def _result(
     ctx: RequestContext, asked: AddPartitionsToTxnTransaction, version: int
 ) -> AddPartitionsToTxnResult | Pending[AddPartitionsToTxnResult]:
     """Add or verify the partitions of one transaction. If any partition is invalid, none is added."""
-    topic_ids = {(topic.name, index): topic.topic_id for topic in asked.topics for index in topic.partitions}
-    partitions = frozenset(topic_ids)
-    problems = {key: problem_of(ctx, key, topic_ids[key], of_client=version < SEVERAL_SINCE) for key in partitions}
+    partitions = frozenset([(topic.name, index) for topic in asked.topics for index in topic.partitions])
     respond = partial(_respond, asked)
+    problems = _problems(ctx, asked.topics, of_client=version < SEVERAL_SINCE)
     if any(problems.values()):
-        return respond({key: problem or ErrorCode.OPERATION_NOT_ATTEMPTED for key, problem in problems.items()})
+        return respond({key: problems.get(key) or ErrorCode.OPERATION_NOT_ATTEMPTED for key in partitions})
 
     def refused(error: ErrorCode) -> AddPartitionsToTxnResult:
         return respond(dict.fromkeys(partitions, error_for_client(error, knows_fenced=version >= FENCED_SINCE)))
@@ -77,6 +76,18 @@ def _result(
     if asked.verify_only:
         return to_response(transactions.verify(asked.transactional_id, caller, partitions), respond, refused)
     return map_pending(transactions.add(asked.transactional_id, caller, partitions, protocol), refused)
+
+
+def _problems(ctx: RequestContext, topics: list[AddPartitionsToTxnTopic], *, of_client: bool) -> Errors:
+    """Return an error code for each partition of the topics that have an invalid partition."""
+    problems: Errors = {}
+    for topic in topics:
+        problem = partial(problem_of, ctx, topic_id=topic.topic_id, of_client=of_client)
+        indexes = topic.partitions
+        # A topic's partitions have no gaps, so all are valid if the lowest and the highest are.
+        if indexes and (problem((topic.name, min(indexes))) or problem((topic.name, max(indexes)))):
+            problems |= {(topic.name, index): problem((topic.name, index)) for index in indexes}
+    return problems
 
 
 def problem_of(

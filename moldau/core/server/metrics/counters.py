@@ -42,7 +42,8 @@ class ErrorFields(NamedTuple):
             value = getattr(item, name)
             if value:
                 for child in value if many else (value,):
-                    yield from places.codes(child)
+                    if places.inside or getattr(child, places.own):  # most partitions need no generator
+                        yield from places.codes(child)
 
 
 def error_fields(message: type[Any]) -> ErrorFields | None:
