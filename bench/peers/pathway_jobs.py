@@ -83,13 +83,18 @@ def extremes(orders: pw.Table, customers: pw.Table) -> pw.Table:
 
 
 def top_by_region(orders: pw.Table, customers: pw.Table) -> pw.Table:
-    """Return the ten largest orders of each region. Pathway has no operator for a top-N."""
+    """Return the ten largest orders of each region.
+
+    Pathway has no operator for a top-N. Both sort columns are packed into an integer, which sorts faster than a tuple.
+    """
+    shift = 1 << 32
     regions = placed_orders(orders, customers, "customer_id").groupby(this.region)
-    ranked = regions.reduce(this.region, pairs=reducers.sorted_tuple(pw.make_tuple(-this.amount, this.customer_id)))
+    ranked = regions.reduce(this.region, pairs=reducers.sorted_tuple(-this.amount * shift + this.customer_id))
     places = pw.make_tuple(*(pw.make_tuple(at + 1, this.pairs.get(at)) for at in range(10)))
     best = ranked.select(this.region, entry=places).flatten(this.entry)
     best = best.select(this.region, place=this.entry[0], pair=this.entry[1]).filter(this.pair.is_not_none())
-    return best.select(this.region, this.place, customer_id=this.pair[1], amount=-pw.declare_type(int, this.pair[0]))
+    pair = pw.declare_type(int, this.pair)
+    return best.select(this.region, this.place, customer_id=pair % shift, amount=-(pair // shift))
 
 
 def q1(lineitem: pw.Table) -> pw.Table:
