@@ -15,17 +15,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import repeat
+from operator import add
 from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.core.base.decoding import described
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader, read_column
-from moldau.streams.columnar.frames import set_columns, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, set_columns, take_rows
 from moldau.streams.columnar.grouping import Groups
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -35,7 +36,7 @@ from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.field_types import field_type
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.state.keyed_store import key_prefix
+from moldau.streams.state.keyed_store import key_prefix, prefix_end
 
 GROUP = "\0group_number"
 SIGN = "\0sign"
@@ -44,7 +45,6 @@ OFFSET = "\0offset"
 ARRIVAL = (TIME, PARTITION, OFFSET)
 
 _ARGUMENT = "\0argument"
-_NETTED_ROWS = 64  # In a smaller batch, combining equal values costs more than encoding all of them.
 _SCALARS = ("decimal", "date", "datetime", "uuid")
 _WORST_FLOAT = b"\xff" * 8
 _INVERTED = bytes(range(255, -1, -1))
@@ -67,20 +67,37 @@ class GroupedRows(NamedTuple):
 
 def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
     """Encode a column without nulls as bytes that sort like its values. No key is a prefix of a different key."""
-    if column.dtype in (pl.String, pl.Binary):
-        keys = list(map(key_prefix, column.cast(pl.Binary).to_list()))
-    elif column.dtype.is_decimal():
+    if (words := sort_words(column, descending=descending)) is not None:
+        return words.view("V8").tolist()  # type: ignore[no-any-return]
+    if column.dtype.is_decimal():
         keys = [(unscaled + (1 << 127)).to_bytes(16) for unscaled in column.to_physical().to_list()]
     else:
-        if column.dtype.is_float():
-            numbers = column.to_numpy() + 0.0  # turns -0.0 into 0.0
-            bits = np.where(np.isnan(numbers), np.nan, numbers).view(np.uint64)
-            bits = np.where(bits & _TOP_BIT, ~bits, bits | _TOP_BIT)
-        else:
-            integers = column if column.dtype == pl.Int64 else column.to_physical().cast(pl.Int64)
-            bits = integers.to_numpy().view(np.uint64) ^ _TOP_BIT
-        return (~bits if descending else bits).astype(">u8").view("V8").tolist()  # type: ignore[no-any-return]
+        keys = list(map(key_prefix, column.cast(pl.Binary).to_list()))
     return [key.translate(_INVERTED) for key in keys] if descending else keys
+
+
+def sort_words(column: pl.Series, *, descending: bool) -> npt.NDArray[Any] | None:
+    """Return the `sort_keys` as big-endian integers, or None if the keys of this type do not have eight bytes."""
+    dtype = column.dtype
+    if isinstance(dtype, pl.String | pl.Binary | pl.Decimal):
+        return None
+    if dtype.is_float():
+        numbers = column.to_numpy() + 0.0  # turns -0.0 into 0.0
+        bits = np.where(np.isnan(numbers), np.nan, numbers).view(np.uint64)
+        bits = np.where(bits & _TOP_BIT, ~bits, bits | _TOP_BIT)
+    else:
+        integers = column if dtype == pl.Int64 else column.to_physical().cast(pl.Int64)
+        bits = integers.to_numpy().view(np.uint64) ^ _TOP_BIT
+    return (~bits if descending else bits).astype(">u8")
+
+
+def joined(parts: Sequence[list[bytes]], size: int) -> list[bytes]:
+    """Concatenate columns of bytes row by row. Without columns, return `size` empty values."""
+    if len(parts) == 2:
+        return list(map(add, *parts))
+    if len(parts) > 2:
+        return list(map(b"".join, zip(*parts, strict=True)))
+    return parts[0] if parts else [b""] * size
 
 
 def with_nans_last(keys: list[bytes], floats: pl.Series) -> list[bytes]:
@@ -168,7 +185,10 @@ class Arguments:
             serde = ValueSerde(self._value)
             return serde.encode, serde.decode
         decode = json_decoder(self.annotation)
-        return partial(to_json, hook=write_internal), lambda payloads: list(map(decode, payloads))
+        # `to_json` searches each text for NaN, which takes longer than the encoding.
+        is_simple = self._of is not None and self._kind.family in ("int", "str", "bool", *_SCALARS)
+        encode = msgspec.json.Encoder().encode if is_simple else partial(to_json, hook=write_internal)
+        return encode, lambda payloads: list(map(decode, payloads))
 
 
 def canonical_json(value: Any) -> bytes:
@@ -236,11 +256,13 @@ class Elements:
                 frame = frame.filter(pl.col(name).is_not_nan() for name in floats)
         if best_only and self._size is not None:
             frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
-        if self._is_own_rank and frame.height >= _NETTED_ROWS:
+        if self._is_own_rank and frame.height >= QUERY_ROWS:
             # Keep 0.0 and -0.0 in separate groups. Otherwise polars would use whichever comes first, and a later
             # retraction could be encoded differently.
             signs = [(1 / pl.col(_ARGUMENT) < 0).alias("\0negative")] if frame.schema[_ARGUMENT].is_float() else []
             frame = frame.group_by(GROUP, _ARGUMENT, *self._by, *signs).agg(pl.sum(SIGN))
+            # The store indexes sorted keys much faster.
+            frame = frame.filter(frame[SIGN] != 0).sort(GROUP, *self._by, descending=self._descending)
         return counts_by_group(frame[GROUP].to_list(), self._elements(frame, rows.batch), frame[SIGN].to_list())
 
     def _candidates(self, frame: pl.DataFrame, size: int, groups: Groups | None) -> pl.DataFrame:
@@ -256,15 +278,16 @@ class Elements:
     def _elements(self, frame: pl.DataFrame, batch: ColumnBatch) -> list[bytes]:
         """Encode each row as sortable bytes: its sort key, a tiebreaker, its value and the length of the sort key."""
         keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
-        ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
+        ranks = joined(keys, frame.height)
         avoids_nan = self._is_extreme and not self._aggregate.nan_is_largest
-        if avoids_nan and frame.schema[_ARGUMENT].is_float():
+        if avoids_nan and frame[_ARGUMENT].dtype.is_float():
             # As in polars, NaN is the result only if there is no other value.
             ranks = with_nans_last(ranks, frame[_ARGUMENT])
         latest_first = self._descending and self._aggregate.traits.ranks_by_time
         ties = [sort_keys(frame[name], descending=latest_first) for name in self._tiebreak]
         payloads = map(self._encode, self._arguments.values(frame, batch))
-        sizes = map(int.to_bytes, map(len, ranks), repeat(4))
+        lengths = list(map(len, ranks))
+        sizes = map({length: length.to_bytes(4) for length in set(lengths)}.__getitem__, lengths)
         return list(map(b"".join, zip(ranks, *ties, payloads, sizes, strict=True)))
 
     def best(self, ordered: Iterable[tuple[bytes, int]]) -> Counts:
@@ -282,6 +305,13 @@ class Elements:
                     break
                 rank = element[: int.from_bytes(element[-4:])]
         return best
+
+    def bound(self, best: Counts) -> bytes | None:
+        """Return the bytes before which a new element must sort to change `best`, or None if any element may."""
+        if self._size is None or sum(best.values()) < self._size:
+            return None
+        last = next(reversed(best))
+        return prefix_end(last[: int.from_bytes(last[-4:])]) if self._aggregate.ties else last
 
     def result(self, best: Counts) -> Any:
         """Decode the best elements into the aggregate's result, which is a single value or a list."""
@@ -304,7 +334,7 @@ def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) ->
 
     `as_floats` converts the values to floats first. It is set for `quantile`, but not for `count_distinct`.
     """
-    frame = arguments.netted(rows) if rows.frame.height >= _NETTED_ROWS else arguments.selected(rows)
+    frame = arguments.netted(rows) if rows.frame.height >= QUERY_ROWS else arguments.selected(rows)
     column = arguments.column(frame)
     keys = sort_keys(column.cast(pl.Float64) if as_floats else column)
     return counts_by_group(frame[GROUP].to_list(), keys, frame[SIGN].to_list())

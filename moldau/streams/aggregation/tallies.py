@@ -28,7 +28,7 @@ from functools import reduce
 from heapq import merge
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, NamedTuple, assert_never
+from typing import Any, assert_never
 
 import numpy as np
 import numpy.typing as npt
@@ -48,6 +48,7 @@ from moldau.streams.aggregation.elements import (
     key_float,
     value_counts,
 )
+from moldau.streams.aggregation.multisets import Multiset, add_counts
 from moldau.streams.aggregation.summaries import Accumulation, create_summary
 from moldau.streams.columnar.batch import ROW, TIME
 from moldau.streams.columnar.column_reader import read_column
@@ -59,7 +60,6 @@ from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.values.field_types import trimmed
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
 # This column has a time for each row. Once the watermark passes that time, the row can no longer be retracted. Null
 # means that the row is already final.
@@ -68,71 +68,42 @@ NEVER = 1 << 62
 
 _MANTISSA_BITS = 53
 
-
-class Multiset(NamedTuple):
-    """A sorted multiset in the store, with one entry under `prefix` for each element and its count."""
-
-    store: KeyedStore
-    prefix: bytes
-
-    def add(self, counts: Mapping[bytes, int]) -> list[tuple[bytes, int, int]]:
-        """Add positive or negative counts. Return each changed element with its old and new count."""
-        store, prefix, changed = self.store, self.prefix, []
-        keys = [prefix + element for element in counts]
-        for (element, count), key, stored in zip(counts.items(), keys, store.get_many(keys), strict=True):
-            old = 0 if stored is None else int(stored)
-            if (new := max(0, old + count)) != old:
-                changed.append((element, old, new))
-                if new:
-                    store.put(key, b"%d" % new if new > 1 else b"1")  # The shared constant saves memory.
-                else:
-                    store.delete(key)
-        return changed
-
-    def add_new(self, elements: Sequence[bytes]) -> int:
-        """Add the elements that are not in the set yet, and return their number."""
-        keys = [self.prefix + element for element in elements]
-        new = [key for key, stored in zip(keys, self.store.get_many(keys), strict=True) if stored is None]
-        for key in new:
-            self.store.put(key, b"1")
-        return len(new)
-
-    def since(self, element: bytes = b"") -> Iterator[tuple[bytes, int]]:
-        """Yield the elements from `element` on with their counts, in ascending order."""
-        return self._counts(self.store.range(self.prefix + element, prefix_end(self.prefix)))
-
-    def before(self, element: bytes) -> Iterator[tuple[bytes, int]]:
-        """Yield the elements before `element` with their counts, in descending order."""
-        return self._counts(self.store.range(self.prefix, self.prefix + element, reverse=True))
-
-    def _counts(self, entries: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int]]:
-        size = len(self.prefix)
-        return ((key[size:], int(count)) for key, count in entries)
+TimedCounts = dict[int | None, Counts]  # the counts of elements, by their value of FINAL_AT
 
 
 class Tally(ABC):
-    """An aggregate function over a keyed store. A group's state starts as None.
-
-    If `has_entries` is true, the method `updated` also writes to the store. It must then not raise an exception.
-    """
-
-    has_entries = False
+    """An aggregate function over a keyed store. A group's state starts as None."""
 
     @abstractmethod
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """Summarize a batch as one change for each group. The caller passes each change to the method `updated`."""
-
-    @abstractmethod
-    def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any:
-        """Apply one group's change to its state, and return the new state."""
+        """Summarize a batch as one change for each group. The caller passes the changes to the method `updated`."""
 
     @abstractmethod
     def result(self, state: Any, entries: Multiset, /) -> Any:
         """Return the aggregate's value for a group's state."""
 
-    def stored_values(self, _change: Any, /) -> Iterable[bytes]:
-        """Return the values that a change would store, so that the caller can check their size."""
-        return ()
+
+class RowTally(Tally):
+    """A tally whose whole state is in its group's row."""
+
+    @abstractmethod
+    def updated(self, state: Any, change: Any, /) -> Any:
+        """Apply one group's change to its state, and return the new state."""
+
+
+class MultisetTally(Tally):
+    """A tally that also has a store entry for each value."""
+
+    @abstractmethod
+    def updated(self, states: Sequence[Any], changes: Sequence[Any], multisets: Sequence[Multiset], /) -> Sequence[Any]:
+        """Apply a change to each of several different groups, and return their new states.
+
+        This writes to the store, so it must not raise an exception.
+        """
+
+    def stored_values(self, changes: Iterable[Any], /) -> Iterable[bytes]:
+        """Return the values that the changes would store, so that the caller can check their size."""
+        return chain.from_iterable(changes)
 
 
 def create_tally(
@@ -168,7 +139,7 @@ def create_tally(
             assert_never(unknown)
 
 
-class CountTally(Tally):
+class CountTally(RowTally):
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         is_all = aggregate.of is None and aggregate.where is None
         self._of = None if is_all else argument(aggregate, value.schema)
@@ -178,14 +149,14 @@ class CountTally(Tally):
         signs = rows.frame[SIGN].to_numpy() if self._of is None else _signs(rows, read_column(rows.frame, self._of))
         return dict(enumerate(rows.groups.sums(signs).tolist()))
 
-    def updated(self, state: int | None, change: int, _entries: Multiset) -> int:
+    def updated(self, state: int | None, change: int) -> int:
         return max(0, (state or 0) + change)
 
     def result(self, state: int | None, _entries: Multiset) -> int:
         return state or 0
 
 
-class SumTally(Tally):
+class SumTally(RowTally):
     """Computes sums and means exactly, so that a retraction leaves no rounding error.
 
     The sum is kept as an integer times a power of two, which can represent any sum of floats.
@@ -216,7 +187,7 @@ class SumTally(Tally):
         parts = (groups.sums(signs), mantissas, exponents, *special)
         return dict(enumerate(zip(*(part.tolist() for part in parts), strict=True)))
 
-    def updated(self, state: Any, change: Any, _entries: Multiset) -> Any:
+    def updated(self, state: Any, change: Any) -> Any:
         """Add a batch's sum to the exact sum. Return the new state, or None if no values remain."""
         count, total, least, nans, infinite, negative = change
         if state is not None:
@@ -285,13 +256,11 @@ def _float_sums(numbers: npt.NDArray[np.float64], groups: Groups) -> tuple[npt.N
     return totals >> (exponents - lowest), exponents
 
 
-class DistinctTally(Tally):
+class DistinctTally(MultisetTally):
     """Counts distinct values. With `is_counted`, it also counts each value's occurrences to support retractions.
 
     Without `is_counted`, a known value causes no write to the store.
     """
-
-    has_entries = True
 
     def __init__(self, aggregate: Aggregate, value: ValueType, *, is_counted: bool) -> None:
         self._arguments = Arguments(aggregate, value)
@@ -300,26 +269,19 @@ class DistinctTally(Tally):
     def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
         return value_counts(self._arguments, rows, as_floats=False)
 
-    def stored_values(self, change: Counts) -> Iterable[bytes]:
-        return change
-
-    def updated(self, state: int | None, change: Counts, entries: Multiset) -> int:
-        """Apply added or retracted values to a group, and return its new number of distinct values."""
-        if not self._is_counted:
-            return (state or 0) + entries.add_new(list(change))
-        return (state or 0) + sum(bool(new) - bool(old) for _, old, new in entries.add(change))
+    def updated(self, states: Sequence[Any], changes: Sequence[Counts], multisets: Sequence[Multiset]) -> Sequence[Any]:
+        growths = add_counts(multisets, changes, is_counted=self._is_counted).growths
+        return [(state or 0) + growth for state, growth in zip(states, growths, strict=True)]
 
     def result(self, state: int | None, _entries: Multiset) -> int:
         return state or 0
 
 
-class QuantileTally(Tally):
+class QuantileTally(MultisetTally):
     """Computes an exact quantile.
 
     The state has a cursor at the current quantile, so that an update reads only the entries near it.
     """
-
-    has_entries = True
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         assert aggregate.q is not None
@@ -329,12 +291,14 @@ class QuantileTally(Tally):
     def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
         return value_counts(self._arguments, rows, as_floats=True)
 
-    def updated(self, state: Any, change: Counts, entries: Multiset) -> Any:
-        """Add values to the multiset, move the cursor to the new quantile, and return the new state."""
+    def updated(self, states: Sequence[Any], changes: Sequence[Counts], multisets: Sequence[Multiset]) -> Sequence[Any]:
+        return list(map(self._moved, states, add_counts(multisets, changes).counts, multisets))
+
+    def _moved(self, state: Any, applied: Counts, entries: Multiset) -> Any:
+        """Move the cursor to the quantile of a multiset that has just changed, and return the new state."""
         total, cursor, before, _ = state or (0, b"", 0, None)
-        for element, old, new in entries.add(change):
-            total += new - old
-            before += new - old if element < cursor else 0
+        total += sum(applied.values())
+        before += sum(count for element, count in applied.items() if element < cursor)
         place = self._q * (total - 1)
         if total and place < before:
             for cursor, count in entries.before(cursor):  # noqa: B020, B007 - the cursor stays where the loop ends
@@ -352,45 +316,41 @@ class QuantileTally(Tally):
         return None if state is None else state[-1]
 
 
-class CollectTally(Tally):
-    has_entries = True
-
+class CollectTally(MultisetTally):
     def __init__(self, elements: Elements) -> None:
         self._elements = elements
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Counts]:
         return self._elements.counts(rows, best_only=False)
 
-    def stored_values(self, change: Counts) -> Iterable[bytes]:
-        return change
-
-    def updated(self, _state: None, change: Counts, entries: Multiset) -> None:
-        entries.add(change)
+    def updated(self, states: Sequence[Any], changes: Sequence[Counts], multisets: Sequence[Multiset]) -> Sequence[Any]:
+        add_counts(multisets, changes)
+        return states
 
     def result(self, _state: None, entries: Multiset) -> Any:
         return self._elements.result(dict(entries.since()))
 
 
-class RankingTally(Tally):
+class RankingTally(MultisetTally):
     """Computes min, max, first, last, top and bottom.
 
     The multiset holds all elements that can still be retracted. An element that can no longer be retracted is *final*.
-    Only the top-ranked final elements are kept.
+    Only the top-ranked final elements are kept. A multiset is scanned only if a top element was retracted.
     """
-
-    has_entries = True
 
     def __init__(self, elements: Elements) -> None:
         self._elements = elements
 
-    def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
+    def changes(self, rows: GroupedRows) -> Mapping[int, TimedCounts]:
         """Count a batch's elements, and return {group number: {watermark: counts}}.
 
         The watermark is the time after which the elements can no longer be retracted. It is None for elements that are
         already final.
         """
         frame = rows.frame
-        changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)
+        if frame[FINAL_AT].min() == NEVER and not frame[FINAL_AT].null_count():
+            return {group: {NEVER: counts} for group, counts in self._elements.counts(rows, best_only=False).items()}
+        changes: dict[int, TimedCounts] = defaultdict(dict)
         if finals := frame[FINAL_AT].null_count():
             final = GroupedRows(frame.filter(frame[FINAL_AT].is_null()), rows.batch)
             for group, counts in self._elements.counts(final, best_only=True).items():
@@ -404,29 +364,47 @@ class RankingTally(Tally):
                 changes[number // len(times)][int(times[number % len(times)])] = counts
         return changes
 
-    def stored_values(self, change: Mapping[int | None, Counts]) -> Iterable[bytes]:
-        return chain.from_iterable(change.values())
+    def stored_values(self, changes: Iterable[TimedCounts]) -> Iterable[bytes]:
+        return chain.from_iterable(chain.from_iterable(map(dict.values, changes)))
 
-    def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
-        """Apply a change, and return the new state.
+    def updated(
+        self, states: Sequence[Any], changes: Sequence[TimedCounts], multisets: Sequence[Multiset]
+    ) -> Sequence[Any]:
+        """Apply the changes, and return the new states.
 
-        The state has two rankings: the top elements that can no longer be retracted, and the top elements overall. The
-        multiset is scanned only if a top element was retracted.
+        A state has two rankings: the top elements that can no longer be retracted, and the top elements overall.
         """
-        final, best = state or ({}, {})
-        gained: list[Counts] = [best]
-        has_lost = False
-        for time, counts in change.items():
-            if time is None:
-                final = self._elements.best(added([final, counts]))
-                gained.append(counts)
-                continue
-            changed = entries.add(counts)
-            has_lost = has_lost or any(new < old and element in best for element, old, new in changed)
-            gained.append({element: new - old for element, old, new in changed})
-        if has_lost:
-            return [final, self._elements.best(_combined(merge(final.items(), entries.since())))]
-        return [final, self._elements.best(pair for pair in added(gained) if pair[1] > 0)]
+        states = [state or [{}, {}] for state in states]
+        # A group can get the same element with several watermarks, so each round has only one of them per group.
+        rounds: dict[int, dict[int, Counts]] = defaultdict(dict)
+        for at, change in enumerate(changes):
+            for number, (time, counts) in enumerate(change.items()):
+                if time is None:
+                    states[at] = [self._with_gains(ranking, counts) for ranking in states[at]]
+                else:
+                    rounds[number][at] = counts
+        outdated = set()
+        for _, by_place in sorted(rounds.items()):
+            applied = add_counts([multisets[at] for at in by_place], list(by_place.values()))
+            for at, counts in zip(by_place, applied.counts, strict=True):
+                final, best = states[at]
+                if (leaders := best.keys() & counts.keys()) and any(counts[element] < 0 for element in leaders):
+                    outdated.add(at)
+                else:
+                    states[at] = [final, self._with_gains(best, counts)]
+        for at in outdated:
+            final = states[at][0]
+            ordered = multisets[at].since()
+            states[at] = [final, self._elements.best(_combined(merge(final.items(), ordered)) if final else ordered)]
+        return states
+
+    def _with_gains(self, best: Counts, counts: Counts) -> Counts:
+        """Return the top elements after a change that has retracted none of them."""
+        bound = self._elements.bound(best)
+        if bound is not None and min(counts) >= bound:
+            return best
+        gains = {element: count for element, count in counts.items() if count > 0 and (not bound or element < bound)}
+        return self._elements.best(added([gains, best]))
 
     def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
         """Move elements that can no longer be retracted from the multiset into the state.
@@ -434,7 +412,7 @@ class RankingTally(Tally):
         `taken` has a negative count for each such element.
         """
         final, best = state or ({}, {})
-        moved = {element: old - new for element, old, new in entries.add(taken)}
+        moved = {element: -count for element, count in add_counts([entries], [taken]).counts[0].items()}
         return [self._elements.best(added([final, moved])), best]
 
     def result(self, state: Any, _entries: Multiset) -> Any:
@@ -446,21 +424,21 @@ def _combined(ordered: Iterator[tuple[bytes, int]]) -> Iterator[tuple[bytes, int
     return ((element, sum(count for _, count in same)) for element, same in groupby(ordered, itemgetter(0)))
 
 
-class SketchTally(Tally):
+class SketchTally(RowTally):
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._summary = create_summary(aggregate, value)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, bytes]:
         return self._summary.partial(rows)
 
-    def updated(self, state: bytes | None, change: bytes, _entries: Multiset) -> bytes:
+    def updated(self, state: bytes | None, change: bytes) -> bytes:
         return change if state is None else self._summary.merge([state, change])
 
     def result(self, state: bytes | None, _entries: Multiset) -> Any:
         return self._summary.result(state)
 
 
-class ReduceTally(Tally):
+class ReduceTally(RowTally):
     """Applies a user's reduce function. It does not support retractions."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
@@ -478,7 +456,7 @@ class ReduceTally(Tally):
             values[group].append(self._serde.encode(rows.batch.rows[row]))
         return values
 
-    def updated(self, state: bytes | None, change: list[bytes], _entries: Multiset) -> bytes:
+    def updated(self, state: bytes | None, change: list[bytes]) -> bytes:
         """Fold new values into a group's state with the user's `reduce` function, and return the new state."""
         values = self._serde.decode(change if state is None else [state, *change])
         state = self._serde.encode(reduce(self._function, values))
@@ -489,14 +467,14 @@ class ReduceTally(Tally):
         return self._serde.decode([state])[0]
 
 
-class AccumulatorTally(Tally):
+class AccumulatorTally(RowTally):
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._accumulation = Accumulation(aggregate, value)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
         return self._accumulation.changes(rows)
 
-    def updated(self, state: bytes | None, change: Any, _entries: Multiset) -> bytes:
+    def updated(self, state: bytes | None, change: Any) -> bytes:
         return self._accumulation.applied(state, change)
 
     def result(self, state: bytes | None, _entries: Multiset) -> Any:

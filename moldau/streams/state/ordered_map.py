@@ -88,11 +88,25 @@ class OrderedMap:
 
     def put_many(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
         """Store a value for each of the distinct `keys`. None deletes its key."""
-        for key, value in zip(keys, values, strict=True):
-            if value is None:
+        if keys and not self._before:
+            self._report_change()
+        stored = self._values
+        before = self._before
+        index = self._sorted
+        for key, value in zip(keys, values, strict=True):  # `put` and `delete` are inlined here, for speed.
+            old = stored.get(key, _ABSENT)
+            if value is not None:
+                before.setdefault(key, old)
+                stored[key] = value
+                if index is not None and (old is _ABSENT or old is None):
+                    index.add(key)
+            elif self._disk is not None:
                 self.delete(key)
-            else:
-                self.put(key, value)
+            elif old is not _ABSENT:
+                before.setdefault(key, old)
+                del stored[key]
+                if index is not None:
+                    index.remove(key)
 
     def delete(self, key: bytes) -> None:
         if self.get(key) is None:

@@ -22,10 +22,11 @@ import polars as pl
 
 from moldau.streams.aggregation.column_layout import ColumnLayout
 from moldau.streams.aggregation.elements import Counts
+from moldau.streams.aggregation.multisets import Multiset
 from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts
 from moldau.streams.aggregation.session_sliding.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.summaries import decode_counts, encode_counts
-from moldau.streams.aggregation.tallies import CollectTally, Multiset, create_tally
+from moldau.streams.aggregation.tallies import CollectTally, MultisetTally, create_tally
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
@@ -160,7 +161,9 @@ class LongSessions:
         multiset = self._multiset(values, place)
         keys = [multiset.prefix + element for element in counts]
         values.size += sum(len(key) for key, known in zip(keys, self._store.get_many(keys), strict=True) if not known)
-        values.states[place] = self._tallies[place].updated(values.states.get(place), counts, multiset)
+        tally = self._tallies[place]
+        assert isinstance(tally, MultisetTally)
+        (values.states[place],) = tally.updated([values.states.get(place)], [counts], [multiset])
 
     def _multiset(self, values: StoredValues, place: int) -> Multiset:
         """Return the stored multiset of one session's values for the aggregate at position `place`."""

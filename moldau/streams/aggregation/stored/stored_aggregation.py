@@ -40,6 +40,7 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.frames import constant_column, set_columns
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
@@ -68,6 +69,9 @@ class StoredAggregation(QueryableOperator):
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = [GROUP_KEY, *[WINDOW] * (what.group.window is not None), *[_RECORD] * what.group.emits_each]
         self._skips_same = node.takes_retractions and not what.group.emits_each
+        # An unchanged row has an unchanged result, unless the result reads the store or calls the user's code.
+        algorithms = {aggregate.traits.algorithm for aggregate in what.aggregates.values()}
+        self._skips_same_rows = self._skips_same and not algorithms & {Algorithm.COLLECT, Algorithm.ACCUMULATOR}
         self._new: list[tuple[Sender, pl.DataFrame]] = []
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # each group's result before and after this commit
         self._windows: StoredWindows | None = None
@@ -247,11 +251,12 @@ class StoredAggregation(QueryableOperator):
     def _update(self, batch: PreparedBatch, expires_ms: int | None) -> None:
         """Write a prepared batch to the store, and remember the old and new results that have to be emitted."""
         places = self._emitting(batch.groups)
-        # Counts and sums depend only on a group's stored row, so an unchanged row has an unchanged result.
-        if self._skips_same and all(call.kind in ("count", "sum", "mean") for call in self._what.aggregates.values()):
+        if self._skips_same_rows:
+            self._groups.apply(batch, expires_ms)
             places = [(at, group) for at, group in places if batch.old[at] != batch.new[at]]
         olds = [self._groups.result(group, batch.old[at]) for at, group in places]
-        self._groups.apply(batch, expires_ms)
+        if not self._skips_same_rows:
+            self._groups.apply(batch, expires_ms)
         for (at, group), old in zip(places, olds, strict=True):
             new = self._groups.result(group, batch.new[at], self._fail_group)
             self._changed[group] = self._changed.get(group, (old,))[0], new

@@ -13,7 +13,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, islice, repeat
+from itertools import islice, repeat
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,8 +22,18 @@ import polars as pl
 
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.multisets import Multiset, add_counts
 from moldau.streams.aggregation.summaries import ResultFailed
-from moldau.streams.aggregation.tallies import FINAL_AT, NEVER, CollectTally, Multiset, RankingTally, create_tally
+from moldau.streams.aggregation.tallies import (
+    FINAL_AT,
+    NEVER,
+    CollectTally,
+    MultisetTally,
+    RankingTally,
+    RowTally,
+    TimedCounts,
+    create_tally,
+)
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
@@ -94,6 +104,7 @@ class StoredGroups:
         self._store = store
         self._row = node.row.type
         self._reduces = what.reduces
+        self._becomes_final = node.becomes_final
         self._keeps_empty = node.is_total
         self._window = None if what.group.window is None else what.group.fixed_window
         self._kinds = list(what.group.kinds.values())
@@ -117,7 +128,7 @@ class StoredGroups:
             self._decode = lambda data: order.from_stored(_decode(data))
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
-        self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
+        self._has_entries = layout.is_edited or any(isinstance(tally, MultisetTally) for tally in self._tallies)
         self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
 
     def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
@@ -144,8 +155,8 @@ class StoredGroups:
         """Return each aggregate's changes by group number. Raise if a value is too large for the changelog."""
         changes = [tally.changes(rows) for tally in self._tallies]
         for tally, by_group in zip(self._tallies, changes, strict=True):
-            if tally.has_entries:
-                values = chain.from_iterable(map(tally.stored_values, by_group.values()))
+            if isinstance(tally, MultisetTally):
+                values = tally.stored_values(by_group.values())
                 self._limit.check(max(map(len, values), default=0), self._name)
         return changes
 
@@ -165,10 +176,10 @@ class StoredGroups:
             for delta, row in zip(groups, old, strict=True)
         ]
         for (place, _, tally), by_group in zip(self._numbered, changes, strict=True):
-            if not tally.has_entries:
+            if isinstance(tally, RowTally):
                 for delta, row in zip(groups, new, strict=True):
                     if row[1] > 0 and (change := by_group.get(delta.number)) is not None:
-                        row[place] = tally.updated(row[place], change, self._unused)
+                        row[place] = tally.updated(row[place], change)
         if self._reduces:
             self._limit.check(max((len(row[_STATES] or b"") for row in new), default=0), self._name)
         return PreparedBatch(groups, old, new, changes)
@@ -176,14 +187,16 @@ class StoredGroups:
     def apply(self, batch: PreparedBatch, expires_ms: int | None) -> None:
         """Write a prepared batch to the store. Delete the groups that become empty, except for a global aggregate."""
         for (place, number, tally), by_group in zip(self._numbered, batch.changes, strict=True):
-            if tally.has_entries:
-                for delta, row in zip(batch.groups, batch.new, strict=True):
-                    if (change := by_group.get(delta.number)) is not None:
-                        row[place] = tally.updated(
-                            row[place], change, Multiset(self._store, _MEMBER + delta.group + number)
-                        )
-                        if isinstance(tally, RankingTally):
-                            self._schedule(delta.group, number, change)
+            if isinstance(tally, MultisetTally):
+                places = [at for at, delta in enumerate(batch.groups) if delta.number in by_group]
+                groups = [batch.groups[at].group for at in places]
+                changes = [by_group[batch.groups[at].number] for at in places]
+                multisets = [Multiset(self._store, _MEMBER + group + number) for group in groups]
+                states = tally.updated([batch.new[at][place] for at in places], changes, multisets)
+                for at, state in zip(places, states, strict=True):
+                    batch.new[at][place] = state
+                if self._becomes_final and isinstance(tally, RankingTally):
+                    self._schedule(groups, number, changes)
         written: dict[bytes, bytes | None] = {}
         for delta, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
             if row[1] <= 0:
@@ -198,11 +211,15 @@ class StoredGroups:
                 written[delta.group] = self._encode(row)
         self._store.put_many(written, list(written.values()), _GROUP)
 
-    def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
+    def _schedule(self, groups: Sequence[bytes], number: bytes, changes: Sequence[TimedCounts]) -> None:
         """Record the watermark after which each added value can no longer be retracted, for `finalize`."""
-        for time, counts in change.items():
-            if time is not None and time != NEVER:
-                Multiset(self._store, _FINAL + time_key(time) + len(group).to_bytes(4) + group + number).add(counts)
+        scheduled = {
+            _FINAL + time_key(time) + len(group).to_bytes(4) + group + number: counts
+            for group, change in zip(groups, changes, strict=True)
+            for time, counts in change.items()
+            if time is not None and time != NEVER
+        }
+        add_counts([Multiset(self._store, prefix) for prefix in scheduled], list(scheduled.values()))
 
     def can_finalize(self, watermark: int) -> bool:
         return any(self._store.range(_FINAL, _FINAL + time_key(watermark)))

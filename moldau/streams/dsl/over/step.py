@@ -67,7 +67,7 @@ class OverNode(OperatorNode):
     def is_ordered_by_time(self) -> bool:
         return bool(self.order) and _is_timestamp(self.order[0].of) and not self.order[0].is_descending
 
-    @property
+    @cached_property
     def is_timed(self) -> bool:
         """Whether rows wait for the watermark."""
         return self.window is not None or self.is_ordered_by_time

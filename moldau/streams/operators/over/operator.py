@@ -21,13 +21,15 @@ from __future__ import annotations
 from collections import defaultdict
 from functools import partial
 from itertools import islice, repeat
+from operator import attrgetter
 from typing import NamedTuple
 
 import msgspec
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
-from moldau.streams.columnar.frames import cells
+from moldau.streams.columnar.frames import QUERY_ROWS, cells, take_rows
+from moldau.streams.columnar.grouping import find_groups, sort_order
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
@@ -47,6 +49,8 @@ class _Pending(NamedTuple):
     row: Row
 
 
+_key_of = attrgetter("key")
+_time_of = attrgetter("row.time")
 _encode = msgspec.msgpack.Encoder().encode
 _decode_pending = msgspec.msgpack.Decoder(_Pending).decode
 _decode_applied = msgspec.msgpack.Decoder(tuple[bytes, int]).decode
@@ -76,7 +80,7 @@ class OverOperator:
                 frame = self._without(LATE, frame, due_times(node, frame[TIME]) < frame[STREAM_TIME] - node.grace_ms)
             frame = self._without(EXPIRED, frame, due_times(node, frame[TIME]) < self._expired_before)
         if frame.height:
-            self._hold(frame)
+            self._hold(frame if frame.height < QUERY_ROWS else _by_group(frame))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the changes that are due, delete unneeded rows, and return the time progress of the output."""
@@ -117,8 +121,8 @@ class OverOperator:
         signs = [1 if kind > 0 else -1 for kind in cells(frame, CHANGE, 1)]
         group_keys = frame[GROUP_KEY].to_list()
         try:
-            rows = self._builder.rows(frame, values)
-            key_bytes = max(len(key) for key, _ in rows) + max(map(len, group_keys))
+            row_keys, rows = self._builder.rows(frame, values)
+            key_bytes = max(map(len, row_keys)) + max(map(len, group_keys))
             # Allow for three times the key's size, because the stored value repeats most of the key.
             self._context.clock.size_limit.check(3 * key_bytes, node.name)
         except RECORD_ERRORS as error:
@@ -130,9 +134,11 @@ class OverOperator:
                 self._context.fail(0, reported_row(frame, 0), error)
             return
         dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
-        for (row_key, row), group_key, due, sign in zip(rows, group_keys, dues, signs, strict=False):
+        for row_key, row, group_key, due, sign in zip(row_keys, rows, group_keys, dues, signs, strict=False):
             changes = self._new[due, group_key]
-            if copies := sign + (changes.pop(row_key).copies if row_key in changes else 0):
+            if row_key not in changes:
+                changes[row_key] = RowChange(row_key, sign, row)
+            elif copies := sign + changes.pop(row_key).copies:
                 changes[row_key] = RowChange(row_key, copies, row)
 
     def _store_new(self) -> None:
@@ -152,8 +158,9 @@ class OverOperator:
             update = self._groups.update(_group(window, group_key), changes)
             while self._failures:
                 self._context.fail(0, {GROUP_KEY: group_key}, self._failures.pop())
-            time = max(change.row.time for change in changes)
-            self._results.add(group_key, update, time)
+            time = max(map(_time_of, changes))
+            if update.old or update.new:
+                self._results.add(group_key, update, time)
             if self._node.is_timed:
                 due = time if self._node.window is None else window
                 self._store.put(_APPLIED + time_key(due) + key_prefix(group_key), _encode((group_key, now_ms)))
@@ -170,7 +177,7 @@ class OverOperator:
         while self._new and count < most_rows:
             group, new = self._new.popitem()  # `advance` has put the lowest group key last.
             if new:
-                changes[group] = [new[key] for key in sorted(new)]
+                changes[group] = sorted(new.values(), key=_key_of)
                 count += len(new)
         for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):
             if count >= most_rows and not key.startswith(prefix):
@@ -208,6 +215,11 @@ class OverOperator:
         if time > self._expired_before:
             self._expired_before = time
             self._store.put(_EXPIRED_BEFORE, time_key(time))
+
+
+def _by_group(frame: pl.DataFrame) -> pl.DataFrame:
+    """Put the rows of each group together, in their order. Their objects are then close together in memory."""
+    return take_rows(frame, sort_order(find_groups(frame[GROUP_KEY].to_frame()).numbers))
 
 
 def _group(window: int, group_key: bytes) -> bytes:

@@ -9,15 +9,23 @@ retracts. So the key leaves out any of these three values that could differ betw
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 from itertools import repeat
 from typing import Any
 
 import msgspec
+import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, has_canonical_json, sort_keys
+from moldau.streams.aggregation.elements import (
+    ARRIVAL,
+    canonical_json,
+    has_canonical_json,
+    joined,
+    sort_keys,
+    sort_words,
+)
 from moldau.streams.columnar.batch import TIME, numbered_batch
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -43,7 +51,7 @@ class Row(msgspec.Struct, array_like=True, gc=False):
     time: int
     order: bytes  # the sort key, without the tiebreak
     stored_position: int | float | str | None  # `position`, stored as text if it needs more than 64 bits
-    terms: list[Any]
+    terms: Sequence[Any]
     totals: Sequence[Any] = ()
     # The row number, rank and dense rank. They are valid only if the step has a cumulative function.
     ranks: tuple[int, int, int] = (0, 0, 0)
@@ -69,28 +77,37 @@ class RowBuilder:
         self._may_vary = node.takes_retractions and node.of.is_nested and not has_canonical_json(node.of)
         self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())
 
-    def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> list[tuple[bytes, Row]]:
-        """Return the store key and the row of each record. A bad record raises one of RECORD_ERRORS."""
+    def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> tuple[list[bytes], list[Row]]:
+        """Return the store keys and the rows of the records. A bad record raises one of RECORD_ERRORS."""
         node = self._node
         frame = numbered_batch(frame, node.of, values).with_fields(node.columns)
         columns = [self._column(frame, key.of) for key in node.order]
-        parts = [
-            order_keys(column, descending=key.is_descending, nulls_first=key.has_nulls_first)
-            for column, key in zip(columns, node.order, strict=True)
-        ]
-        orders = _joined(parts, frame.height)
+        orders = self._orders(columns, frame.height)
         encoded = self._serde.encode_column(values).to_list()
         identities = map(canonical_json, values) if self._may_vary else encoded
-        hashes = [blake2b(identity, digest_size=16).digest() for identity in identities]
-        keys = _joined(
+        hashes = _hashes(identities)
+        keys = joined(
             [orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes], frame.height
         )
         positions = (
             _positions(columns[-1], -1 if node.order[-1].is_descending else 1) if self._has_range else repeat(None)
         )
         terms = zip(*(self._terms(function, frame, values) for function in node.functions.values()), strict=True)
-        rows = map(Row, encoded, frame[TIME].to_list(), orders, positions, map(list, terms))
-        return list(zip(keys, rows, strict=True))
+        rows = map(Row, encoded, frame[TIME].to_list(), orders, positions, terms)
+        return keys, list(rows)
+
+    def _orders(self, columns: Sequence[pl.Series], size: int) -> list[bytes]:
+        """Return the concatenated `order_keys` of the sort columns. Leading numbers are concatenated as arrays."""
+        pairs = list(zip(columns, self._node.order, strict=True))
+        blocks = []
+        for column, key in pairs:
+            if column.null_count() or (words := sort_words(column, descending=key.is_descending)) is None:
+                break
+            blocks.append(np.hstack([np.ones((size, 1), np.uint8), words.view(np.uint8).reshape(size, 8)]))
+        parts = [np.hstack(blocks).view(f"V{9 * len(blocks)}").ravel().tolist()] if blocks else []
+        for column, key in pairs[len(blocks) :]:
+            parts.append(order_keys(column, descending=key.is_descending, nulls_first=key.has_nulls_first))
+        return joined(parts, size)
 
     def _column(self, frame: pl.DataFrame, expr: Expr) -> pl.Series:
         return read_column(frame, to_polars(expr, self._node.of.schema))
@@ -109,7 +126,7 @@ class RowBuilder:
         ranked = [aggregate.of] if is_quantile or traits.takes is Takes.COMPARABLES else aggregate.by
         columns = [self._column(frame, expr) for expr in ranked if expr is not None]
         columns = [column.cast(pl.Float64) for column in columns] if is_quantile else columns
-        keys = _joined([order_keys(column, descending=traits.is_descending) for column in columns], frame.height)
+        keys = joined([order_keys(column, descending=traits.is_descending) for column in columns], frame.height)
         conditions = [column.is_not_null().to_list() for column in columns]
         conditions += [] if aggregate.where is None else [self._column(frame, aggregate.where).to_list()]
         if function.kind != "nth_value" or function.ignores_nulls:
@@ -139,14 +156,20 @@ def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool
     return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]
 
 
+def _hashes(values: Iterable[bytes]) -> list[bytes]:
+    """Return a hash of 16 bytes for each value. Copying an empty hash is faster than creating one."""
+    empty = blake2b(digest_size=16)
+    hashes = []
+    for value in values:
+        state = empty.copy()
+        state.update(value)
+        hashes.append(state.digest())
+    return hashes
+
+
 def _positions(column: pl.Series, sign: int) -> list[Any]:
     """Return the numbers by which RANGE frames measure distance. `sign` is -1 for a descending order."""
     column = column.cast(pl.Datetime("us")) if column.dtype == pl.Date else column
     numbers = (column.fill_nan(None) if column.dtype.is_float() else column.to_physical()).to_list()
     signed = [None if number is None else sign * number for number in numbers]
     return [str(number) if isinstance(number, int) and abs(number) >> 63 else number for number in signed]
-
-
-def _joined(parts: Sequence[Sequence[bytes]], size: int) -> list[bytes]:
-    """Concatenate columns of bytes row by row. Without columns, return `size` empty values."""
-    return list(map(b"".join, zip(*parts, strict=True))) if parts else [b""] * size

@@ -2,18 +2,21 @@
 
     group + a row's key + number (4 bytes)      a `Row`; the number tells equal rows apart
 
-The functions' results are stored with each row, so a retraction repeats exactly what was emitted.
+The functions' results are stored with each row, so a retraction repeats exactly what was emitted. In a top-N,
+only the first rows have results. A change after those rows is just stored.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from copy import copy
 from heapq import merge
-from itertools import islice
+from itertools import chain, islice
+from operator import itemgetter
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from moldau.streams.dsl.over.frames import UNBOUNDED, Reach
 from moldau.streams.dsl.over.functions import RANKS
@@ -44,6 +47,9 @@ class GroupUpdate(NamedTuple):
     revision: int
 
 
+_NO_UPDATE = GroupUpdate([], [], 0)
+
+
 class SortedGroups:
     """Keeps the sorted rows of each group in the store, and recomputes their window functions.
 
@@ -60,23 +66,29 @@ class SortedGroups:
     def update(self, group: bytes, changes: Sequence[RowChange]) -> GroupUpdate:
         """Apply changes, which must be sorted by key, to a group. Return the results to retract and to emit."""
         added, removed = self._numbered(group, changes)
-        if not added and not removed:
-            return GroupUpdate([], [], 0)
         if self._node.limit is None:
-            old, new = self._around(group, added, sorted([*added, *removed]))
+            old, new = self._around(group, added, sorted([*added, *removed])) if added or removed else ([], [])
         else:
-            old, new = self._leading(group, added, *self._node.limit)
+            old, new, leading = self._leading(group, added, removed, *self._node.limit)
+            if self._node.takes_retractions:
+                self._write(added[leading:])
+        if not new and not removed:
+            return _NO_UPDATE
         old_results, new_results = ({key: row.results for key, row in entries} for entries in (old, new))
         outdated = [(key, row) for key, row in [*removed, *old] if row.results and row.results != new_results.get(key)]
         changed = [(key, row) for key, row in new if row.results and row.results != old_results.get(key)]
         revision = max((row.revision + 1 for _, row in outdated), default=0)
         for _, row in changed:
             row.revision = revision
-        # In a top-N, a row outside the first N can return only if another row is retracted. So if the input has no
-        # retractions, the row need not be stored.
-        for key, row in new:
-            self._store.put_or_delete(key, encode_row(row) if self._node.takes_retractions or row.results else None)
+        self._write(new)
         return GroupUpdate(outdated, changed, revision)
+
+    def _write(self, entries: list[Entry]) -> None:
+        """Store rows. Without retractions, a row outside a top-N can never enter it, and is deleted instead."""
+        if entries:
+            keeps_all = self._node.takes_retractions
+            values = [encode_row(row) if keeps_all or row.results else None for _, row in entries]
+            self._store.put_many([key for key, _ in entries], values)
 
     def trim(self, group: bytes, time: int) -> None:
         """Delete the rows that cannot be in the window frame of any row after `time`.
@@ -91,11 +103,12 @@ class SortedGroups:
             self._store.delete_range(group, first_kept)
 
     def _numbered(self, group: bytes, changes: Sequence[RowChange]) -> tuple[list[Entry], list[Entry]]:
-        """Delete retracted rows from the store. Return the rows to add and the deleted rows.
+        """Delete retracted rows from the store. Return the rows to add, and the deleted rows that were emitted.
 
         Equal rows get numbered keys. The retraction of an unknown row is ignored.
         """
-        added, removed = [], []
+        added = []
+        deleted = {}
         keys = [group + change.key + _FIRST for change in changes]
         for change, key, first in zip(changes, keys, self._store.get_many(keys), strict=True):
             if first is None and change.copies == 1:
@@ -103,13 +116,19 @@ class SortedGroups:
                 continue
             prefix = group + change.key
             stored = 0 if first is None else self._copies(prefix)
+            if first and stored == 1 and change.copies < 0:
+                deleted[key] = decode_row(first)
+                continue
             if change.copies > 0:
-                added += [(_with_number(prefix, stored + number), copy(change.row)) for number in range(change.copies)]
+                added += [
+                    (_with_number(prefix, stored + number), replace(change.row)) for number in range(change.copies)
+                ]
             for number in range(max(0, stored + change.copies), stored):
                 numbered = _with_number(prefix, number) if number else key
-                removed.append((numbered, decode_row((self._store.get(numbered) if number else first) or b"")))
-                self._store.delete(numbered)
-        return added, removed
+                deleted[numbered] = decode_row((self._store.get(numbered) if number else first) or b"")
+        if deleted:
+            self._store.put_many(deleted, [None] * len(deleted))
+        return added, [(key, row) for key, row in deleted.items() if row.results]
 
     def _copies(self, prefix: bytes) -> int:
         """Return the number of equal rows that are stored under `prefix`. There must be at least one."""
@@ -124,33 +143,50 @@ class SortedGroups:
         earlier = self._before(group, first, self._ahead)
         later = self._after(group, last, UNBOUNDED if self._evaluator.is_cumulative else self._back)
         old = [*earlier, *(self._entries(first[0], last[0]) if len(changed) > 1 else ()), *later]
-        new = sorted([*((key, copy(row)) for key, row in old), *added])
+        new = sorted([*((key, replace(row)) for key, row in old), *added])
         before = self._before(group, earlier[0] if earlier else first, self._back, one_more=True)
         after = self._after(group, later[-1] if later else last, self._ahead)
         rows = [row for _, row in (*before, *new, *after)]
         self._evaluator.evaluate(rows, range(len(before), len(before) + len(new)))
         return old, new
 
-    def _leading(self, group: bytes, added: list[Entry], kind: str, limit: int) -> tuple[list[Entry], list[Entry]]:
-        """Recompute the rows that are in the top `limit` before or after a change.
+    def _leading(
+        self, group: bytes, added: list[Entry], removed: list[Entry], kind: str, limit: int
+    ) -> tuple[list[Entry], list[Entry], int]:
+        """Recompute the rows that are in the top `limit` before or after a change, starting at the first changed row.
 
-        Return their old and new versions.
+        Return their old and new versions, and how many of the added rows are among them.
         """
-        which, new, old = RANKS.index(kind), dict(added), []
-        leading: list[Row] = []
-        previous = None
-        for key, row in merge(self._entries(group, prefix_end(group)), added):
-            if is_shown := row.results is not None:
-                old.append((key, copy(row)))
-            set_ranks(row, previous)
-            if row.ranks[which] <= limit:
-                leading.append(row)
-            elif not is_shown and key not in new:
+        if not added and not removed:
+            return [], [], 0
+        first = min(added[:1] + removed[:1])
+        previous = self._previous(group, first[0])
+        if previous is not None and previous.results is None:
+            return [], [], 0
+        rows = [] if previous is None else [previous]
+        if rows and self._back != _NO_REACH:
+            rows = [row for _, row in self._before(group, first, self._back, one_more=True)]
+        start = len(rows)
+        which = RANKS.index(kind)
+        old, later = _split_emitted(self._entries(first[0], prefix_end(group)))
+        new = {key: replace(row, results=None) for key, row in old}
+        last = b""
+        for key, row in merge(chain(list(new.items()), later), added):
+            set_ranks(row, rows[-1] if rows else None)
+            if row.ranks[which] > limit:
                 break
-            row.results = None
-            new[key] = previous = row
-        self._evaluator.evaluate(leading, range(len(leading)))
-        return old, sorted(new.items())
+            rows.append(row)
+            new[key] = row
+            last = key
+        if len(rows) > start:
+            self._evaluator.evaluate(rows, range(start, len(rows)))
+        return old, sorted(new.items()), bisect_right(added, last, key=itemgetter(0))
+
+    def _previous(self, group: bytes, key: bytes) -> Row | None:
+        """Return the last stored row of a group before `key`, or None."""
+        for _, data in self._store.range(group, key, reverse=True):
+            return decode_row(data)
+        return None
 
     def _before(self, group: bytes, edge: Entry, reach: Reach, *, one_more: bool = False) -> list[Entry]:
         """Return the stored rows before `edge` that are within `reach`, in ascending order."""
@@ -166,6 +202,16 @@ class SortedGroups:
 
 def _with_number(prefix: bytes, number: int) -> bytes:
     return prefix + number.to_bytes(_NUMBER_BYTES)
+
+
+def _split_emitted(entries: Iterator[Entry]) -> tuple[list[Entry], Iterator[Entry]]:
+    """Split sorted entries into those that are in the top-N, and an iterator over the others."""
+    emitted: list[Entry] = []
+    for entry in entries:
+        if entry[1].results is None:
+            return emitted, chain([entry], entries)
+        emitted.append(entry)
+    return emitted, entries
 
 
 def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool) -> list[Entry]:
