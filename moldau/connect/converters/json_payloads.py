@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -31,8 +31,6 @@ _MS = timedelta(milliseconds=1)
 
 _DAY_MS = 86_400_000
 _NANOSECONDS = re.compile(r"[.,][0-9]{6}0*[1-9]")
-
-_DECODER = msgspec.json.Decoder()
 
 # Types that need no conversion for JSON.
 PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw})
@@ -101,14 +99,24 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
     return value
 
 
+class NumberReading(NamedTuple):
+    """How JSON numbers with fractions are parsed, and the matching readers for `from_payload`."""
+
+    float_hook: Callable[[str], Any] | None
+    readers: Readers
+
+
+def number_reading(schema: Schema) -> NumberReading:
+    """Choose how to read the numbers of a schema's payloads. A decimal field would lose digits as a float."""
+    return NumberReading(Decimal, _EXACT_READERS) if _has_decimals(schema) else NumberReading(None, _READERS)
+
+
 def payload_reader(schema: Schema) -> Callable[[msgspec.Raw], Any]:
     """Return a function that decodes the JSON payloads of a schema."""
-    if not _has_decimals(schema):
-        convert = from_payload(schema)
-        return lambda payload: convert(_DECODER.decode(payload))
-    # Parse numbers with fractions as Decimal, because a decimal field would lose digits as a float.
-    exactly, convert_exact = msgspec.json.Decoder(float_hook=Decimal), from_payload(schema, _EXACT_READERS)
-    return lambda payload: convert_exact(exactly.decode(payload))
+    float_hook, readers = number_reading(schema)
+    decode = msgspec.json.Decoder(float_hook=float_hook).decode
+    convert = from_payload(schema, readers)
+    return lambda payload: convert(decode(payload))
 
 
 def _has_decimals(schema: Schema) -> bool:

@@ -1,40 +1,42 @@
-"""Decodes change events into the columns of a `ChangeRun`. The events are plain JSON with the header `moldau.types`.
+"""Finds the runs of similar change events in a batch, and decodes each into the columns of a `ChangeRun`.
 
-This module accepts only events that the converters and `RestoredTypes` would decode to the same values. It rejects no
-record: all other messages are decoded as normal records.
+This module rejects no record: a message that does not fit into a run is decoded as a normal record.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache, lru_cache, partial
-from itertools import chain, compress, groupby
-from operator import attrgetter, not_
-from typing import Any, Literal
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from itertools import groupby
+from operator import itemgetter
+from typing import Any
 
-import msgspec
 from confluent_kafka import Message
 
 from moldau.client.consumer.headers import Headers, headers_of
-from moldau.connect.change_runs import SOURCE_NAMES, BatchPart, ChangeRun, Columns
-from moldau.connect.converters.typed_values import MISMATCH, typed_reader
-from moldau.connect.converters.types_header import BINARY_HEADER, unpack_types
-from moldau.connect.json_numbers import exact_number
-from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.change_runs import BatchPart, ChangeRecords, ChangeRun, Columns, Row, RunHints, RunStart
+from moldau.connect.converters.typed_values import MISMATCH
+from moldau.connect.converters.types_header import BINARY_HEADER
+from moldau.connect.records import Offsets, SinkRecord
+from moldau.connect.runtime.sink.event_readers.base import EventReader, require
+from moldau.connect.runtime.sink.event_readers.choice import ReaderChoice, Readers
 from moldau.serialization.changes.headers import TYPES_HEADER
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER, SNAPSHOT_HEADER
+from moldau.serialization.changes.wrappers import names_connector
 
 _Decode = Callable[[Sequence[Message], Sequence[Headers]], list[SinkRecord]]
 
-# The minimum number of events to write from columns. Each such run of events needs its own SQL statements, which cost
-# more than a shorter run would save.
-_RUN_MESSAGES_MIN = 200
-_LEADING_MESSAGES_MAX = 20  # how many messages are searched for an event with a complete row, which can begin a run
-# The prefixes of the headers that describe a table or a connector. Any other header may change a single row.
+_RUN_MESSAGES_MIN = 8
+# The minimum length of a run that an unusual event ends. Such a run splits its table's SQL statements, which costs more
+# than a shorter run would save.
+_INNER_RUN_MESSAGES_MIN = 100
+# The prefixes of the headers that the sink or a converter may read. Other headers, such as `traceparent`, are ignored.
+_READ_HEADERS = ("moldau", "__")
+# The prefixes of the headers that describe a table or a connector. Any other header that is read may change a row.
 _TABLE_HEADERS = ("__debezium.context.", TYPES_HEADER, BINARY_HEADER, SNAPSHOT_HEADER, RENAMES_HEADER)
-# The types whose JSON values need no conversion, so the decoder can check them.
-_PLAIN_TYPES: dict[str, Any] = {"boolean": bool, "string": str, "int8": int, "int16": int, "int32": int, "int64": int}
+_WRITES = frozenset("cru")
 
 _omitted_fields = Placeholder(PLACEHOLDER).fields
 
@@ -52,119 +54,172 @@ def share_headers(messages: Sequence[Message]) -> None:
             shared = own
 
 
-def batch_parts(
-    messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode, without_runs: set[str]
-) -> list[BatchPart]:
-    """Decode a batch into normal records and runs of change events, keeping the order of the messages.
+class RunFinder:
+    """Decodes one task's batches into normal records and runs. `decode` turns messages into normal records."""
 
-    A run is a sequence of similar change events, stored as columns. `decode` turns messages into normal records, and
-    may raise ConversionFailed. The topics in `without_runs` get only normal records.
-    """
-    parts: list[BatchPart] = []
-    end = decoded_end = 0
-    for place, group in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
-        start, end = end, end + sum(map(bool, group))
-        for span, run in () if place[0] in without_runs else _runs(messages, headers, slice(start, end), decode):
-            before, decoded_end = slice(decoded_end, span.start), span.stop
-            parts.append(([*decode(messages[before], headers[before]), run.first], run))
-    return [*parts, (decode(messages[decoded_end:], headers[decoded_end:]), None)]
+    def __init__(self, readers: ReaderChoice, decode: _Decode) -> None:
+        self.has_met_runs = False
+        self._readers = readers
+        self._decode = decode
+        self._hints = RunHints()
 
+    def records(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> Sequence[SinkRecord]:
+        """Decode a batch. Raise ConversionFailed if any message is bad."""
+        topics = {place.topic for place in after}
+        order = None
+        spans = [(topic, len(messages)) for topic in topics]
+        if len(topics) != 1:
+            names: list[Any] = list(map(Message.topic, messages))
+            if self._hints.may_regroup:
+                order = sorted(range(len(names)), key=names.__getitem__)
+                messages = list(map(messages.__getitem__, order))
+                headers = list(map(headers.__getitem__, order))
+                names.sort()
+            spans = [(topic, len(list(group))) for topic, group in groupby(names)]
+        parts: list[BatchPart] = []
+        end = decoded_end = 0
+        for topic, count in spans:
+            end += count
+            if topic in self._hints.without_runs:
+                continue
+            for span, run in self._runs(messages, headers, end - count, end):
+                before = slice(decoded_end, span.start)
+                parts.append(([*self._decode(messages[before], headers[before]), run.first], run))
+                decoded_end = span.stop
+                self.has_met_runs = True
+        parts.append((self._decode(messages[decoded_end:], headers[decoded_end:]), None))
+        batch = ChangeRecords(parts, len(messages), order, after, self._hints)
+        return batch if len(parts) > 1 else batch.records
 
-def _runs(
-    messages: Sequence[Message], headers: Sequence[Headers], span: slice, decode: _Decode
-) -> Iterator[tuple[slice, ChangeRun]]:
-    """Find sequences of similar change events (runs) in `messages[span]`. Yield each run with its slice.
-
-    The messages are from one partition. If one of them does not fit into a run, the slice is halved, and each half is
-    tried separately.
-    """
-    for start in range(span.start, span.stop - _RUN_MESSAGES_MIN + 1)[:_LEADING_MESSAGES_MAX]:
-        (first,) = decode([messages[start]], [headers[start]])
-        row = first.value.get("after") if first.untyped_rows else None
-        if row and isinstance(row, dict) and first.key_schema and not _omitted_fields(row):
-            try:
-                run = _run(first, messages[start + 1 : span.stop], headers[start + 1 : span.stop], decode)
-            except MISMATCH:
-                middle = (start + span.stop) // 2
-                yield from _runs(messages, headers, slice(start, middle), decode)
-                yield from _runs(messages, headers, slice(middle, span.stop), decode)
-            else:
-                yield slice(start, span.stop), run
-            return
-
-
-def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode) -> ChangeRun:
-    """Decode the messages after the event `first` into columns. Raise a `MISMATCH` error if a message is unusual."""
-    keys: list[Any] = list(map(Message.key, messages))
-    values: list[Any] = list(map(Message.value, messages))
-    tombstones = list(compress(range(len(values)), map(not_, values)))
-    # Do the cheap checks before decoding. After a failed check, the caller tries each half of the messages again, so
-    # any decoding would be wasted.
-    _require(all(keys) and all(name.startswith(_TABLE_HEADERS) for name, _ in first.headers))
-    for index in tombstones:
-        _require(index and values[index - 1] and values[index] is None and keys[index] == keys[index - 1])
-        _require(headers[index] == headers[tombstones[0]])
-    _require(list(compress(headers, values)).count(first.headers) + len(tombstones) == len(values))
-    source = tuple((name, first.value["source"].get(name)) for name in SOURCE_NAMES)
-    key_schema, value_schema, decode_key, decode_event = _decoders(dict(first.headers)[TYPES_HEADER], source)
-    _require((key_schema, value_schema) == (first.key_schema, first.value_schema))
-    # Keep only three fields of each event. Freeing the other fields is much faster while they are in the CPU's cache.
-    kept = list(chain.from_iterable(map(attrgetter("op", "before", "after"), map(decode_event, filter(None, values)))))
-    operations, old_rows, rows = kept[::3], kept[1::3], kept[2::3]
-    has_row = [operation != "d" for operation in operations]
-    _require(list(map(bool, rows)) == has_row)
-    # Each tombstone must follow a delete event.
-    _require(not any(has_row[index - 1 - earlier] for earlier, index in enumerate(tombstones)))
-    # A tombstone must have the same headers as the first event, except for the value's type in the types header.
-    for index in tombstones[:1]:
-        _require(decode([messages[index]], [headers[index]])[0].key_schema == key_schema)
-        _require(dict(headers[index]) | {TYPES_HEADER: None} == dict(first.headers) | {TYPES_HEADER: None})
-    key_columns = _columns(key_schema, map(decode_key, compress(keys, values)))
-    _require(key_columns and not any(None in column for column in key_columns.values()))
-    _columns(value_schema.fields["before"], filter(None, old_rows))  # only checks the types
-    row_columns = _columns(value_schema.fields["after"], filter(None, rows))
-    is_update = [operation == "u" for operation in compress(operations, has_row)]
-    return ChangeRun(first, has_row, is_update, key_columns, row_columns, cache(partial(decode, messages, headers)))
+    def _runs(
+        self, messages: Sequence[Message], headers: Sequence[Headers], start: int, end: int
+    ) -> Iterator[tuple[slice, ChangeRun]]:
+        """Yield each run in `messages[start:end]` with its slice. These messages are from one topic."""
+        failures = 0
+        while end - start >= _RUN_MESSAGES_MIN:
+            (first,) = self._decode([messages[start]], [headers[start]])
+            stop = start + 1
+            if _can_begin_run(first) and (readers := self._readers.like(first, messages[start])):
+                events = _Events(first, readers, self._decode)
+                stop = events.read(messages, headers, start + 1, end)
+                if stop == end or stop - start >= _INNER_RUN_MESSAGES_MIN:
+                    yield slice(start, stop), events.run(messages[start + 1 : stop], headers[start + 1 : stop])
+                    start = stop
+                    failures = 0
+                    continue
+            # Skip more and more messages, so that a topic without runs costs few attempts.
+            failures += 1
+            start = stop + (stop - start) * (1 << failures >> 4)
 
 
-def _require(condition: object) -> None:
-    if not condition:
-        raise ValueError("the messages are not a run of ordinary change events")
+class _Events:
+    """Collects the events that follow the first event of a run."""
+
+    def __init__(self, first: SinkRecord, readers: Readers, decode: _Decode) -> None:
+        self._first = first
+        self._readers = readers
+        self._decode = decode
+        self._operations: list[str | None] = []
+        self._keys: list[Row] = []
+        self._rows: list[Row] = []
+        self._writes: list[Message] = []
+        self._deletes: list[Message] = []
+
+    def read(self, messages: Sequence[Any], headers: Sequence[Headers], start: int, end: int) -> int:
+        """Collect `messages[start:end]` up to the first one that does not fit. Return the index after the last."""
+        read_key = self._readers.key
+        read_event = _within_fields_of(self._first, self._readers.event)
+        event_headers = self._first.headers
+        wanted_headers = _read_headers(event_headers)
+        tombstone_headers = None
+        deleted_key = None
+        index = start
+        with suppress(*MISMATCH):
+            for index in range(start, end):
+                message = messages[index]
+                if (content := message.key()) is None or None in (key := read_key(content)):
+                    return index
+                if (value := message.value()) is None:
+                    if (own_headers := _read_headers(headers[index])) != tombstone_headers:
+                        self._check_tombstone(message, own_headers)
+                        tombstone_headers = own_headers
+                    if content == deleted_key:
+                        continue
+                    operation = row = None
+                else:
+                    if headers[index] is not event_headers:
+                        require(headers[index] == event_headers or _read_headers(headers[index]) == wanted_headers)
+                        event_headers = headers[index]
+                    operation, row = read_event(value)
+                if row and operation in _WRITES:
+                    self._rows.append(row)
+                    self._writes.append(message)
+                    deleted_key = None
+                elif value is None or (operation == "d" and row is None):
+                    self._deletes.append(message)
+                    deleted_key = content
+                else:
+                    return index
+                self._operations.append(operation)
+                self._keys.append(key)
+            return end
+        return index
+
+    def _check_tombstone(self, message: Message, headers: Headers) -> None:
+        """Require the first event's headers, except for the value's type in the types header."""
+        without_types = {TYPES_HEADER: None}
+        require(dict(headers) | without_types == dict(_read_headers(self._first.headers)) | without_types)
+        (tombstone,) = self._decode([message], [headers])
+        require(type(tombstone.key) is dict and tombstone.key_schema == self._first.key_schema)
+
+    def run(self, messages: Sequence[Message], headers: Sequence[Headers]) -> ChangeRun:
+        """Return the collected events as a run. `messages` are the messages that they were read from."""
+        return ChangeRun(
+            self._first,
+            len(messages),
+            self._operations,
+            list(map(_WRITES.__contains__, self._operations)),
+            _columns(self._first.key, self._keys),
+            _columns(self._first.value["after"] or (), self._rows),
+            [*_starts(self._writes, has_row=True), *_starts(self._deletes, has_row=False)],
+            cache(partial(self._decode, messages, headers)),
+        )
 
 
-def _columns(schema: Schema, objects: Iterable[Any]) -> Columns:
-    """Turn instances of a class from `_struct_class` into columns whose values have the schema's types."""
-    columns, cells = {}, list(chain.from_iterable(map(msgspec.structs.astuple, objects)))
-    for index, (name, field) in enumerate(schema.fields.items()):
-        values = cells[index :: len(schema.fields)]
-        columns[name] = values if field.type in _PLAIN_TYPES else list(map(typed_reader(field), values))
-    return columns
+def _can_begin_run(record: SinkRecord) -> bool:
+    """Return whether a record is a change event with a key, and has no header that concerns only its own row."""
+    event = record.value
+    if not (names_connector(event) and "after" in event and type(record.key) is dict and record.key):
+        return False
+    is_write = event["op"] in _WRITES and type(event["after"]) is dict
+    is_delete = event["op"] == "d" and event["after"] is None
+    return (is_write or is_delete) and all(name.startswith(_TABLE_HEADERS) for name, _ in _read_headers(record.headers))
 
 
-@lru_cache(1000)
-def _decoders(
-    types_header: bytes, source: tuple[tuple[str, Any], ...]
-) -> tuple[Schema, Schema, Callable[[bytes], Any], Callable[[bytes], Any]]:
-    """Return the key and value schemas in a types header, and a JSON decoder for each schema.
+def _within_fields_of(first: SinkRecord, read: EventReader) -> EventReader:
+    """Restrict a reader to events that write no more fields than `first`. The sink has checked only these fields."""
+    fields = first.value["after"] or {}
+    omitted = _omitted_fields(fields) if first.value["op"] == "u" else []
+    placeholders = [(index, value) for index, (name, value) in enumerate(fields.items()) if name in omitted]
 
-    The value's decoder accepts only change events whose field `source` has the given names and values.
-    """
-    key, value = (schema or Schema("struct") for schema in unpack_types(types_header))
-    literal: Any = Literal
-    types = {name: _struct_class(value.fields[name], {}) | None for name in ("before", "after", "transaction")}
-    types["source"] = _struct_class(value.fields["source"], {name: literal[text] for name, text in source})
-    event = _struct_class(value, types | {"op": Literal["c", "r", "u", "d"]})
-    decoder = partial(msgspec.json.Decoder, float_hook=exact_number)
-    return key, value, decoder(_struct_class(key, {})).decode, decoder(event).decode
+    def read_partial(content: bytes) -> tuple[str, Row | None]:
+        operation, row = read(content)
+        if row is not None:
+            require(fields and operation == "u" and all(row[index] == value for index, value in placeholders))
+        return operation, row
+
+    return read if fields and not omitted else read_partial
 
 
-def _struct_class(schema: Schema, types: Mapping[str, Any]) -> Any:
-    """Return a msgspec class for JSON objects that have exactly the schema's fields.
+def _read_headers(headers: Headers) -> Headers:
+    return [header for header in headers if header[0].startswith(_READ_HEADERS)]
 
-    A field in `types` gets that type, and keeps its name. Any other field becomes the attribute `field_INDEX`, because
-    its name may not be a Python identifier.
-    """
-    names = {name if name in types else f"field_{index}": name for index, name in enumerate(schema.fields)}
-    plain = {name: _PLAIN_TYPES.get(field.type, Any) | None for name, field in schema.fields.items()}
-    fields = [(attribute, types.get(name, plain[name])) for attribute, name in names.items()]
-    return msgspec.defstruct("Decoded", fields, rename=names, forbid_unknown_fields=True, gc=False)
+
+def _columns(fields: Collection[str], rows: Sequence[Row]) -> Columns:
+    return {name: list(map(itemgetter(index), rows)) for index, name in enumerate(fields)}
+
+
+def _starts(messages: Sequence[Any], *, has_row: bool) -> list[RunStart]:
+    """Return the place of each partition's first message."""
+    firsts = dict(zip(map(Message.partition, reversed(messages)), reversed(messages), strict=True))
+    return [RunStart(first.partition(), first.offset(), first.timestamp()[1], has_row) for first in firsts.values()]

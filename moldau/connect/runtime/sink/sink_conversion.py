@@ -11,24 +11,21 @@ from typing import Any, NamedTuple
 from confluent_kafka import Message
 
 from moldau.client.consumer.headers import Headers, all_headers, headers_of
-from moldau.connect.change_runs import ChangeRecords
 from moldau.connect.connector import stop_unstarted
 from moldau.connect.converters import ConversionFailed, Converter
-from moldau.connect.converters.json_converter import JsonConverter
-from moldau.connect.converters.plain import StringConverter
 from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.sink.change_columns import batch_parts
+from moldau.connect.runtime.sink.change_columns import RunFinder
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
+from moldau.connect.runtime.sink.event_readers.choice import ReaderChoice
 from moldau.connect.runtime.sink.late_types import LateTypes, keep_cast_of_times, reads_values
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_restoring
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
-from moldau.serialization.changes.headers import TYPES_HEADER
 from moldau.serialization.json_strings import marked_values, with_marks, with_renamed_marks
 from moldau.serialization.retractions import has_retraction
 from moldau.serialization.wire_format import schema_topics
@@ -82,6 +79,7 @@ class SinkConversion:
         self._tolerates = tolerates
         self._marks_log_records = getattr(config.kind, "reads_log_keys", False)
         self._types: RestoredTypes | None = None
+        self._runs: RunFinder | None = None
         self._repeated = repeated
         self._late_types: LateTypes | None = None
         # The batch's records as they were before their types were restored. Each key is the id() of the restored
@@ -96,13 +94,13 @@ class SinkConversion:
                 self._late_types = LateTypes()
             if sink.reads_types_header is None:
                 keep_cast_of_times(chain, config.value_converter)
+            if self._types is not None and sink.takes_runs and not chain:
+                self._runs = RunFinder(ReaderChoice(config.key_converter, config.value_converter), self._decoded)
             stop_unstarted(sink)
-        self._takes_runs = self._types is not None and not (chain or takes_rows) and _reads_plain_json(config)
-        self._without_runs: set[str] = set()  # the topics that the sink cannot write from columns
 
-    def expects_runs(self, first: Message) -> bool:
-        """Return whether a batch that begins with this message may have change events to decode column by column."""
-        return self._takes_runs and TYPES_HEADER in dict(headers_of(first))
+    def repeats_headers(self, first: Message) -> bool:
+        """Return whether a batch that begins with this message probably has change events with equal headers."""
+        return self._runs is not None and self._runs.has_met_runs and bool(headers_of(first))
 
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
         """Convert and transform a batch of messages. `after` holds the next offset of each partition.
@@ -110,10 +108,9 @@ class SinkConversion:
         If this raises RegistryUnavailable, no transform has seen the batch yet, so the call can be repeated.
         """
         headers = all_headers(messages)
-        if messages and self.expects_runs(messages[0]):
+        if messages and self._runs is not None:
             with suppress(ConversionFailed):  # The code below finds the bad messages.
-                parts = batch_parts(messages, headers, self._decoded, self._without_runs)
-                return SinkBatch(ChangeRecords(parts, len(messages), after, self._without_runs), messages)
+                return SinkBatch(self._runs.records(messages, headers, after), messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):
             return self._converted(messages, headers, after)
         others = [message for index, message in enumerate(messages) if index not in skipped]
@@ -295,13 +292,6 @@ class SinkConversion:
         if self._late_types is not None:
             self._plain[id(typed)] = record
         return typed
-
-
-def _reads_plain_json(config: ConnectorConfig) -> bool:
-    """Return whether a sink reads its values as JSON without schemas, and its keys as such JSON or as UTF-8 text."""
-    key, value = config.key_converter, config.value_converter
-    converters = [value] if type(key) is StringConverter and key.encoding.upper() == "UTF-8" else [key, value]
-    return all(type(converter) is JsonConverter and not converter.schemas for converter in converters)
 
 
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:

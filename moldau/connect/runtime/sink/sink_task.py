@@ -539,8 +539,9 @@ class SinkTask:
             self._delivery.await_in_flight()  # no new records have arrived, so finish the pending write
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
-        messages, expects_runs = [first], self._conversion.expects_runs(first)
-        for count in self._poll_size.steps(messages, in_small_reads=expects_runs):
+        messages = [first]
+        repeats_headers = self._conversion.repeats_headers(first)
+        for count in self._poll_size.steps(messages, in_small_reads=repeats_headers):
             more = self._consumer.consume(count, 0)
             if self._failure is not None:
                 raise self._failure
@@ -548,7 +549,7 @@ class SinkTask:
                 # Drop the messages from before the rebalance; the new assignment decides where to resume.
                 messages = more
                 break
-            if expects_runs:
+            if repeats_headers:
                 share_headers([messages[-1], *more])
             messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)

@@ -178,6 +178,12 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         """The fields that the settings name as the primary key."""
         return self._sink_options().pk_fields
 
+    @property
+    def takes_runs(self) -> bool:
+        """Whether the settings allow writing change events from columns. For internal use."""
+        options = self._sink_options()
+        return options.pk_mode == "record_key" and options.envelopes != "store" and not options.replaces_nulls
+
     @abstractmethod
     def _sink_options(self) -> SinkOptions:
         """Translate the connector's settings to options. The result is not validated."""

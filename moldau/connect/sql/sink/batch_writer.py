@@ -14,7 +14,7 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import groupby
+from itertools import compress, groupby
 from operator import attrgetter, itemgetter
 from typing import Any
 
@@ -62,6 +62,8 @@ class BatchWriter:
         wrong = WrongCopies(database, connector, self.counts)
         self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
         self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
+        # The last change event that was applied by key, and the plain row or tombstone that it became.
+        self._last_event: tuple[SinkRecord, SinkRecord] | None = None
         self.gone = GoneRows(database, options, self.tables, self.rows, connector)
 
     def write(self, records: Sequence[SinkRecord]) -> None:
@@ -75,6 +77,8 @@ class BatchWriter:
             self.gone.lock(())
             self.rows.write_rows(records)
             return
+        if isinstance(records, ChangeRecords) and not self._takes_parts(records):
+            records = records.records
         parts = [(part, list(self._by_table(part)), run) for part, run in parts_of(records)]
         self.gone.lock(group for _, groups, _ in parts for group in groups)
         # A run is a sequence of change events stored as columns. If a run cannot be written in that form, its events
@@ -86,20 +90,62 @@ class BatchWriter:
             unwritten = () if run is None or self._write_run(self.tables.name(run.first), run) else run.records()
             if run and unwritten and (table := self.tables.get(self.tables.name(run.first))) and table.generated:
                 assert isinstance(records, ChangeRecords)
-                records.without_runs.add(run.first.topic)
+                records.hints.without_runs.add(run.first.topic)
+
+    def _takes_parts(self, batch: ChangeRecords) -> bool:
+        """Return whether writing a batch part by part gives the same result as writing its records in order."""
+        if len({place.topic for place in batch.after}) > 1:
+            batch.hints.may_regroup = self._are_topics_independent(batch)
+            if batch.order is not None and not batch.hints.may_regroup:
+                return False
+        # The type of a new column must be inferred from all values of the batch, not only from a run's first event.
+        return not any(self.rows.infers_columns(self.tables.name(run.first), run) for _, run in batch.parts if run)
+
+    def _are_topics_independent(self, batch: ChangeRecords) -> bool:
+        """Return whether each topic of a batch has tables of its own, whose writes do not involve other tables."""
+        topics: dict[TableName, str] = {}
+        for part, _ in batch.parts:
+            for name, records in self._by_table(part):
+                if any(topics.setdefault(name, record.topic) != record.topic for record in records):
+                    return False
+                if not self.rows.is_isolated(name, records):
+                    return False
+        return True
 
     def _write_run(self, name: TableName, run: ChangeRun) -> bool:
         """Write a sequence of change events (a run) directly from its columns. Its first event is already written.
 
         Return False if the events must be written as normal records instead.
         """
+        if self._last_event is None or not set(self.tables.source_fields).issubset(SOURCE_NAMES):
+            return False
+        event, flat = self._last_event
+        if event.key is not run.first.key or event.value["after"] is not run.first.value["after"]:
+            return False  # The first event was skipped, or its fields were renamed.
+        if not self.gone.can_bypass(name, run.first, {start.partition for start in run.starts}):
+            return False
+        if self.tables.by_source:  # Tombstones name no table.
+            run = run.only(run.operations)
+        applied = run.only(run.has_row) if self._options.skips_disabled and not self._options.deletes else run
+        if not self.rows.write_run(name, flat, applied, self._unchanged(applied)):
+            return False
+        self.counts["skipped_deletes"] += run.size - applied.size
+        return True
+
+    def _unchanged(self, run: ChangeRun) -> dict[str, list[int]]:
+        """Return for each field the indexes in `run.rows` at which an update has the placeholder instead of a value."""
         unchanged = {}
-        for field, values in run.rows.items() if any(run.is_update) else ():  # Only an update can omit a value.
-            forms = [form for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())]
+        for field, values in run.rows.items() if "u" in run.operations else ():
+            kinds = set(map(type, values))
+            forms = [form for kind in kinds for form in self._placeholder.forms.get(kind, ())]
+            if forms and kinds <= {str, type(None)} and set(forms).isdisjoint(values):
+                continue
             if present := [form for form in forms if form in values]:
-                unchanged[field] = [i for i, value in enumerate(values) if value in present and run.is_update[i]]
-        has_one_table = set(self.tables.source_fields).issubset(SOURCE_NAMES)
-        return has_one_table and self.gone.can_bypass(name, run.first) and self.rows.write_run(name, run, unchanged)
+                cells = enumerate(zip(values, compress(run.operations, run.has_row), strict=True))
+                unchanged[field] = [
+                    index for index, (value, operation) in cells if value in present and operation == "u"
+                ]
+        return unchanged
 
     def _write_groups(self, groups: Iterable[tuple[TableName, list[SinkRecord]]]) -> None:
         """Write each group of records to its table, tracking the snapshots of captured tables."""
@@ -333,6 +379,7 @@ class BatchWriter:
                         self.rows.wrong.add(name, "unavailable_values", record, missing)
                     flat = structs.replace(flat, value=flat.value | carried)
             pending.append(flat)
+            self._last_event = (record, flat)
         write_pending()
 
     def _require_keyless(self, name: TableName, event: SinkRecord) -> None:

@@ -107,6 +107,13 @@ class ReplicaMode:
         is_read_again = self._removes_rows and READS_CASCADES in record.headers
         return is_read_again and (children := self._children.of(table)).lose_gone_rows and not children.has_own
 
+    def ignores_foreign_keys(self, table: SqlTable) -> bool:
+        """Return whether all current records are written to this table with foreign keys turned off."""
+        if not (self._applies(table) and self._may_switch(table)):
+            return False
+        may_cascade = table.traits.cascades and self._setting == "auto"
+        return not may_cascade or (self.logs_cascades and not self._children.of(table).has_own)
+
     def enter_for_removal(self, table: SqlTable) -> None:
         """Turn foreign keys off or on, as needed to truncate a table or to delete the rows missing from a snapshot."""
         may_cascade = self._setting == "auto" and self._applies(table) and "delete" in table.traits.cascades

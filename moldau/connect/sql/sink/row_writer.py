@@ -54,7 +54,7 @@ from moldau.connect.sql.sink.row_changes import (
 from moldau.connect.sql.sink.statement_groups import Form, RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types, UnusableTable
 from moldau.connect.sql.sink.text_keys import TextKeys
-from moldau.connect.sql.sink.untyped_values import UntypedValues
+from moldau.connect.sql.sink.untyped_values import UntypedValues, are_unambiguous, is_typed
 from moldau.connect.sql.sink.view_columns import declared_types, view_column, view_readers
 from moldau.connect.sql.sink.view_keys import matched_key_fields
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
@@ -244,10 +244,41 @@ class RowWriter:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})
 
-    def write_run(self, name: TableName, run: ChangeRun, unchanged: Mapping[str, Sequence[int]]) -> bool:
+    def is_isolated(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
+        """Return whether writing these records to a table neither reads nor changes another table."""
+        self.errors.enter(name)
+        if (table := self._tables.get(name)) is None:
+            return True
+        if table.traits.is_view or table.traits.has_triggers:
+            return False
+        if not table.traits.depends_on_order:
+            return not table.traits.row_by_row
+        events = [record for record in records if record.value is not None]
+        self._replica.is_captured = all(event_kind(event) is EventKind.CHANGE for event in events)
+        self._replica.logs_cascades = all(_connector(event) not in _WITHOUT_CASCADES for event in events)
+        return self._replica.ignores_foreign_keys(table)
+
+    def infers_columns(self, name: TableName, run: ChangeRun) -> bool:
+        """Return whether a run has values without a type for which the table has no column yet."""
+        first = run.first
+        if is_typed(first.value_schema) and is_typed(first.key_schema):
+            return False
+        self.errors.enter(name)
+        if (table := self._tables.get(name)) is None:
+            return True
+        is_written = self._options.is_written
+        return any(
+            values.count(None) < len(values)
+            for field, values in run.rows.items()
+            if table.column(field) is None and (is_written is None or is_written(first.topic, field))
+        )
+
+    def write_run(
+        self, name: TableName, first: SinkRecord, run: ChangeRun, unchanged: Mapping[str, Sequence[int]]
+    ) -> bool:
         """Write a sequence of change events (a run) from its columns, except for its first event.
 
-        Call this directly after that first event was passed to `write`.
+        Call this directly after `first`, the plain row or tombstone of that first event, was passed to `write`.
 
         `unchanged` maps a field to the indexes in `run.rows` at which it holds the placeholder for an unchanged value.
         These rows are written without that field.
@@ -256,23 +287,32 @@ class RowWriter:
         case if the sink has skipped or changed the first event, because the other events may have to be skipped or
         changed too.
         """
-        options, first, table = self._options, self._last_written, self._tables.get(name)
-        if first is None or first.value is not run.first.value["after"] or first.key is not run.first.key:
+        options = self._options
+        table = self._tables.get(name)
+        if table is None or table.generated or not self._stands_for_run(table, first, run):
             return False
-        if table is None or table.generated or options.replaces_nulls:
+        # A field that the first event omits has not been checked, so the other events must omit it too.
+        if any(len(unchanged.get(field, ())) < len(run.rows[field]) for field in run.rows if field not in first.value):
             return False
         # Deletes must be enabled, and must need the same setting for foreign keys as the other events.
         modes = self._replica.runs(table, [structs.replace(first, value=None), first])
         if not all(run.has_row) and not (options.deletes and len(list(modes)) == 1):
             return False
         row, key = change_of(options, first)
-        fields, schemas = tuple(row or ()), field_schemas(options, first, key)
+        fields = tuple(row or key)
+        schemas = field_schemas(options, first, key)
         columns = {field: list((run.keys if field in key else run.rows)[field]) for field in fields}
         omitted = [(field, index) for field in fields if field not in key for index in unchanged.get(field, ())]
         # Replace each placeholder with the first event's value, so that it passes the checks below. That value is not
         # written.
         for field, index in omitted:
             columns[field][index] = first.value[field]
+        # The row's own key fields are not written, but they are checked like its other fields.
+        values = {field: (run.rows if field in key else columns)[field] for field in fields if field in run.rows}
+        if not (
+            are_unambiguous(table, first.value_schema, values) and are_unambiguous(table, first.key_schema, run.keys)
+        ):
+            return False
         for field, read in self._readers(table, fields, schemas, True).items():
             columns[field] = [None if value is None else read(value) for value in columns[field]]
         if self._widening.widened(table, fields, columns.__getitem__, [schemas], is_from_mysql=self._is_from_mysql):
@@ -287,6 +327,20 @@ class RowWriter:
             forms[event], rows[event] = zip(*(cell for cell in cells if cell[0] != field), strict=True)
         self._apply(table, forms, rows, tuple(key), columns.__getitem__)
         return True
+
+    def _stands_for_run(self, table: SqlTable, first: SinkRecord, run: ChangeRun) -> bool:
+        """Return whether a run's first row was just written unchanged, as it would be in each partition of the run."""
+        written = self._last_written
+        if written is None or written.value is not first.value or written.key is not first.key:
+            return False
+        starts = [
+            structs.replace(
+                first, partition=partition, offset=offset, timestamp=timestamp, value=first.value if has_row else None
+            )
+            for partition, offset, timestamp, has_row in run.starts
+        ]
+        are_current = len(self.primary_keys.current(table.name, starts)) == len(starts)
+        return are_current and self._added.with_defaults(table.name, table, starts) is starts
 
     def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Write captured rows without a key. A record with the header `OLD_ROW` deletes its row instead."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 import logging
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import sqlalchemy as sa
@@ -37,6 +37,9 @@ _BASE64 = re.compile(
 )
 _NUMBER = re.compile(r"[-+]?[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?|Infinity")
 _METADATA = re.compile(r"^__|(^|_)ts_[mun]s$")  # the fields that ExtractNewRecordState adds
+_TIMES = (sa.Time, sa.DateTime, postgresql.INTERVAL)
+_BITS = (mysql.BIT, postgresql.BIT)
+_DOUBTFUL = (sa.ARRAY, *_TIMES, *_BITS)  # the column types, besides decimals, for which a value can be ambiguous
 _DAY_MS = 86_400_000
 # The years 1900 to 2199 in milliseconds. As microseconds, these numbers would all be within three months of 1970-01-01.
 _PLAUSIBLE_MS = range(-25_567 * _DAY_MS, 84_006 * _DAY_MS)
@@ -69,7 +72,7 @@ class UntypedValues:
         checked, inferred = list(records), set[str]()
         for index, record in enumerate(records):
             for side, schema in (("value", record.value_schema), ("key", record.key_schema)):
-                if _is_typed(schema) or type(row := getattr(record, side)) is not dict:
+                if is_typed(schema) or type(row := getattr(record, side)) is not dict:
                     continue
                 is_used = side == "value" or self._options.pk_mode == "record_key"
                 if is_used and (captured or _is_flattened(record)):
@@ -130,6 +133,20 @@ class UntypedValues:
         )
 
 
+def are_unambiguous(table: SqlTable, schema: Schema | None, columns: Mapping[str, Sequence[Any]]) -> bool:
+    """Return whether `UntypedValues` would neither reject nor decode a value of these fields of change events."""
+    for field, values in () if is_typed(schema) else columns.items():
+        if (column := table.column(field)) is None:
+            continue
+        type_ = table.columns[column]
+        is_decimal = kind_of(type_) is ColumnKind.DECIMAL
+        if is_decimal and any(map(_is_decimal, values)):
+            return False
+        if (is_decimal or isinstance(type_, _DOUBTFUL)) and any(_doubt_for_column(value, type_) for value in values):
+            return False
+    return True
+
+
 def _is_flattened(record: SinkRecord) -> bool:
     """Return whether the record is a flattened change event without a types header.
 
@@ -139,7 +156,7 @@ def _is_flattened(record: SinkRecord) -> bool:
     return CAPTURE_HEADER in names and TYPES_HEADER not in names and event_kind(record) is None
 
 
-def _is_typed(schema: Schema | None) -> bool:
+def is_typed(schema: Schema | None) -> bool:
     """Return whether a schema has the source's logical types. A schema from Protobuf does not have them."""
     if schema is None:
         return False
@@ -185,10 +202,10 @@ def _doubt_for_column(value: Any, column: TypeEngine[Any]) -> str | None:
     if isinstance(column, sa.ARRAY):
         doubts = (_doubt_for_column(item, column.item_type) for item in _items(value))
         return next(filter(None, doubts), None)
-    if type(value) is int and value and isinstance(column, sa.Time | sa.DateTime | postgresql.INTERVAL):
+    if type(value) is int and value and isinstance(column, _TIMES):
         return "could be milliseconds or microseconds"
     if _is_binary(value):
-        if isinstance(column, mysql.BIT | postgresql.BIT):
+        if isinstance(column, _BITS):
             return "could be bits of any length"
         if kind_of(column) is ColumnKind.DECIMAL and type(value) is str and not _NUMBER.fullmatch(value):
             return "is Base64 for a decimal of an unknown scale"

@@ -6,7 +6,6 @@ import json
 import random
 from collections.abc import Sequence
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import Message
@@ -67,8 +66,6 @@ def event(operation: str | None, key: int | None, *headers: Any, source: Any = S
 
 
 UNUSUAL = {
-    "lone tombstone": [event(None, 1)],
-    "tombstone of another key": [event("d", 1), event(None, 2)],
     "truncate": [(None, *event("t", None)[1:])],
     "null key": [event("c", None)],
     "wrong type": [event("u", 1, a=True)],
@@ -92,6 +89,7 @@ def random_events(chance: random.Random) -> list[Event]:
         }
         events.append(event(operation, key, **fields))
         events += [event(None, key)] * (operation == "d" and chance.random() < 0.8)
+        events += [event(None, chance.randrange(15))] * (chance.random() < 0.05)
         events += chance.choice(list(UNUSUAL.values())) * (chance.random() < 0.03)
     return events
 
@@ -111,7 +109,8 @@ def converted(messages: Sequence[Any], settings: dict[str, str], *, by_column: b
     config = validate_config({"name": "sink", "connection.url": "jdbc:sqlite:x.db", **settings}, WorkerSettings({}))
     config.key_converter.exact_numbers = config.value_converter.exact_numbers = True
     conversion = SinkConversion(config, config.make_chain(), takes_rows=False, tolerates=True)
-    conversion._takes_runs &= by_column
+    if not by_column:
+        conversion._runs = None
     return conversion.convert(messages, {TopicPartition("t", one.partition()): one.offset() + 1 for one in messages})
 
 
@@ -145,6 +144,7 @@ def written_runs(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Allow short runs, and collect whether each run was written by column."""
     results, write_run = [], RowWriter.write_run
     monkeypatch.setattr(change_columns, "_RUN_MESSAGES_MIN", 3)
+    monkeypatch.setattr(change_columns, "_INNER_RUN_MESSAGES_MIN", 3)
     monkeypatch.setattr(dialect, "_STAGE_ROWS", 4)
     monkeypatch.setattr(RowWriter, "write_run", lambda *arguments: results.append(write_run(*arguments)) or results[-1])
     return results
@@ -154,7 +154,9 @@ def written_runs(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 @pytest.mark.parametrize("case", CASES)
 def test_both_paths_store_and_reject_the_same(target: Target, case: str, written_runs: list[bool]) -> None:
     for seed in seed_range("change_runs", test=1, prove=200):
-        events = [event("r", key, a=100 + key) for key in range(20)] + random_events(random.Random(f"{case} {seed}"))
+        # Their header makes the first events a run of their own, which every table takes.
+        events = [event("r", key, ("__debezium.context.runId", b"1"), a=100 + key) for key in range(20)]
+        events += random_events(random.Random(f"{case} {seed}"))
         fast, simple = (outcome(target, *CASES[case], events, by_column) for by_column in (True, False))
         assert fast == simple, f"seed {seed}"
     assert any(written_runs)
@@ -198,14 +200,6 @@ def test_an_unusual_event_stays_a_normal_record(kind: str) -> None:
     assert with_runs
     assert normal[-1].offset == len(messages) - 1
     assert list(records) == converted(messages, DEBEZIUM, by_column=False).records
-
-
-@pytest.mark.parametrize("kind", ["lone tombstone", "truncate", "changed key"])
-def test_a_span_is_split_before_its_events_are_decoded(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    decoders = Mock(wraps=change_columns._decoders)
-    monkeypatch.setattr(change_columns, "_decoders", decoders)
-    *with_runs, _ = parts_of(converted(messages_of([*[event("c", 5)] * 10, *UNUSUAL[kind]]), DEBEZIUM).records)
-    assert decoders.call_count == len(with_runs)
 
 
 def test_a_retry_reuses_the_records_of_a_run() -> None:

@@ -271,14 +271,15 @@ class GoneRows:
         followed = self._followed.get(Copy(name, record.origin.topic))
         return bool(followed and followed.progress and followed.progress.precedes(record, find_mark(record.headers)))
 
-    def can_bypass(self, name: TableName, record: SinkRecord) -> bool:
-        """Return whether further records with this record's partition and headers need no snapshot tracking.
+    def can_bypass(self, name: TableName, record: SinkRecord, partitions: Iterable[int]) -> bool:
+        """Return whether further records of these partitions with this record's headers need no snapshot tracking.
 
         The record itself must already have been passed to `write`.
         """
         followed = self._followed.get(Copy(name, record.origin.topic))
         progress = followed.progress if followed else None
-        return progress is None or _are_ordinary(progress, record.partition, find_mark(record.headers), [record])
+        mark = find_mark(record.headers)
+        return progress is None or all(_are_ordinary(progress, partition, mark, [record]) for partition in partitions)
 
     def write(self, name: TableName, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
         """Pass a table's records to `write`, tracking snapshots and skipping outdated or repeated records.
