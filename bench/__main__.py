@@ -24,7 +24,7 @@ from confluent_kafka import KafkaException
 from bench import conditions, jit, questions, report
 from bench.balancer import balancer_rows
 from bench.capture import capture_rows
-from bench.change_sink import ChangesToSql
+from bench.change_sink import ChangesToSql, DebeziumToSql
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
@@ -156,6 +156,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *syslog_rows(),
         *capture_rows(),
         ChangesToSql(),
+        DebeziumToSql(),
         *verify_rows(),
         *tenant_rows(),
         TenantFlood(),
