@@ -120,6 +120,7 @@ class _Events:
         self._readers = readers
         self._decode = decode
         self._operations: list[str | None] = []
+        self._tombstone_headers: Headers | None = None  # the last headers that passed the check
         self._keys: list[Row] = []
         self._rows: list[Row] = []
         self._writes: list[Message] = []
@@ -140,9 +141,9 @@ class _Events:
                 if (content := message.key()) is None or None in (key := read_key(content)):
                     return index
                 if (value := message.value()) is None:
-                    if (own_headers := _read_headers(headers[index])) != tombstone_headers:
-                        self._check_tombstone(message, own_headers)
-                        tombstone_headers = own_headers
+                    if headers[index] != tombstone_headers:
+                        tombstone_headers = headers[index]
+                        self._check_tombstone(message, _read_headers(tombstone_headers))
                     if content == deleted_key:
                         continue
                     operation = row = None
@@ -167,10 +168,13 @@ class _Events:
 
     def _check_tombstone(self, message: Message, headers: Headers) -> None:
         """Require the first event's headers, except for the value's type in the types header."""
+        if headers == self._tombstone_headers:
+            return
         without_types = {TYPES_HEADER: None}
         require(dict(headers) | without_types == dict(_read_headers(self._first.headers)) | without_types)
         (tombstone,) = self._decode([message], [headers])
         require(type(tombstone.key) is dict and tombstone.key_schema == self._first.key_schema)
+        self._tombstone_headers = headers
 
     def run(self, messages: Sequence[Message], headers: Sequence[Headers]) -> ChangeRun:
         """Return the collected events as a run. `messages` are the messages that they were read from."""

@@ -77,10 +77,11 @@ class BatchWriter:
             self.gone.lock(())
             self.rows.write_rows(records)
             return
-        if isinstance(records, ChangeRecords) and not self._takes_parts(records):
-            records = records.records
         parts = [(part, list(self._by_table(part)), run) for part, run in parts_of(records)]
-        self.gone.lock(group for _, groups, _ in parts for group in groups)
+        self.gone.lock(group for _, groups, run in parts for group in (*groups, *self._stand_ins(run)))
+        if isinstance(records, ChangeRecords) and not self._takes_parts(records):
+            self._write_groups(self._by_table(records.records))
+            return
         # A run is a sequence of change events stored as columns. If a run cannot be written in that form, its events
         # wait here as normal records, and are written with the next part of the batch. None are left at the end,
         # because the last part has no run.
@@ -91,6 +92,12 @@ class BatchWriter:
             if run and unwritten and (table := self.tables.get(self.tables.name(run.first))) and table.generated:
                 assert isinstance(records, ChangeRecords)
                 records.hints.without_runs.add(run.first.topic)
+
+    def _stand_ins(self, run: ChangeRun | None) -> Iterator[tuple[TableName, list[SinkRecord]]]:
+        """Yield a run's table with a copy of the first event for each partition of the run."""
+        if run is not None:
+            copies = [structs.replace(run.first, partition=start.partition) for start in run.starts]
+            yield self.tables.name(run.first), copies
 
     def _takes_parts(self, batch: ChangeRecords) -> bool:
         """Return whether writing a batch part by part gives the same result as writing its records in order."""

@@ -681,10 +681,11 @@ class RowWriter:
 
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
         key_columns = [table.column(key) or key for key in keys] if is_keyed else []
-        groups = statement_groups.runs(forms)
-        if len(groups) > 1 and table.traits.is_independent(key_columns):
+        if forms and forms.count(forms[0]) < len(forms) and table.traits.is_independent(key_columns):
             identities = table.identities(*keys_at(range(len(forms)))) if is_keyed else None
             groups = statement_groups.by_key(forms, identities)
+        else:
+            groups = statement_groups.runs(forms)
         # The database may treat keys such as `a` and `A` as equal. Checking for that needs the SELECT privilege. In
         # MySQL, the sink is known to have this privilege only if deletes are enabled.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
@@ -841,7 +842,8 @@ class RowWriter:
         columns: dict[str, Sequence[Any]] = {}
         zone = self._options.zone
         is_unchanged = True
-        for field, values in zip(fields, zip(*rows, strict=True), strict=True):
+        for index, field in enumerate(fields):
+            values = list(map(itemgetter(index), rows))  # `zip(*rows)` would create an iterator for each row
             column = table.column(field)
             if column is None:
                 is_unchanged = False

@@ -29,13 +29,22 @@ def by_key(forms: Sequence[Form], keys: Sequence[Hashable] | None) -> list[list[
 
     This is valid only for a table whose rows do not affect each other.
     """
-    last: dict[Hashable, tuple[int, Form]] = {}
-    groups: dict[tuple[int, Form], list[int]] = {}
-    for index, (form, key) in enumerate(zip(forms, keys or range(len(forms)), strict=True)):
-        step, before = last.get(key, (0, form))
-        place = last[key] = (step + (form != before), form)
-        groups.setdefault(place, []).append(index)
-    return [groups[place] for place in sorted(groups, key=lambda place: place[0])]
+    # A change's step is the number of times that its key has switched forms. Most keys occur only once, and stay at 0.
+    steps: list[dict[Form, list[int]]] = [{}]
+    later_steps: dict[Hashable, int] = {}
+    last_forms: dict[Hashable, Form] = {}
+    for index, key in enumerate(keys or range(len(forms))):
+        form = forms[index]
+        step = 0
+        if key in last_forms:
+            step = later_steps[key] = later_steps.get(key, 0) + (form != last_forms[key])
+            if step == len(steps):
+                steps.append({})
+        last_forms[key] = form
+        if (group := steps[step].get(form)) is None:
+            group = steps[step][form] = []
+        group.append(index)
+    return [group for groups in steps for group in groups.values()]
 
 
 def without_repeats(keys: Sequence[Hashable]) -> Iterator[slice]:

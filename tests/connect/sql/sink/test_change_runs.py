@@ -179,6 +179,12 @@ def test_a_new_snapshot_deletes_only_the_rows_that_it_lacks(postgresql: Target, 
     assert written_runs == [True, True]
 
 
+def test_a_run_does_not_hide_a_late_partition_from_a_snapshot(postgresql: Target) -> None:
+    last = SnapshotMark(5, "t", SnapshotState.LAST, 1).header
+    events = [event("c", 0), event("r", 1, last), *(event("c", key) for key in range(2, 30))]
+    assert [row[0] for row in outcome(postgresql, PLAIN, DEBEZIUM, events, True)[0]] == list(range(1, 20))
+
+
 def test_a_table_name_may_depend_on_any_field_of_the_source(postgresql: Target) -> None:
     events = [event("c", key, source=SOURCE | {"origin": origin}) for key, origin in enumerate("ttvt")]
     rows = outcome(postgresql, PLAIN, DEBEZIUM | {"table.name.format": "${source.origin}"}, events, True)[0]

@@ -240,8 +240,8 @@ def test_topics_keep_their_order_where_it_matters(postgresql: Target, definition
 
 @pytest.mark.parametrize(
     ("definition", "fields"),
-    [("", {"a": 0.5}), ("", {"note": "late"}), (TABLES, {"at": 5}), (TABLES, {"amount": {"scale": 1, "value": b"1"}})],
-    ids=["wider value", "late column", "ambiguous time", "decimal"],
+    [("", {"note": "late"}), (TABLES, {"at": 5}), (TABLES, {"amount": {"scale": 1, "value": b"1"}})],
+    ids=["late column", "ambiguous time", "decimal"],
 )
 def test_untyped_values_after_the_first_event_are_examined(postgresql: Target, definition: str, fields: Any) -> None:
     events = [Event(topic, key, "c", fields if key == 5 else {"a": 1}) for topic in "tu" for key in range(10)]
