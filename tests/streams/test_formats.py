@@ -13,7 +13,7 @@ from moldau.serialization.schemas import parse
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams import App, TaskFailed, TestDriver, col, count, sum, tumbling
-from moldau.streams.columnar import avro_projection
+from moldau.streams.columnar import class_schemas
 from moldau.streams.engine.topic_formats import TopicFormats
 
 REGISTRY_FORMATS = ["avro", "protobuf", "json-schema"]
@@ -60,6 +60,8 @@ def counting(form: str, kind: Any, *, whole: bool = False, **options: Any) -> Ap
         ("protobuf", IntView, False, True),
         ("avro", IntView, False, True),
         ("avro", View, True, True),
+        ("protobuf", View, True, True),
+        ("protobuf", View, False, False),
         ("avro", IntView, False, False),
     ],
 )
@@ -67,8 +69,8 @@ def test_a_windowed_count_over_two_versions_in_one_batch(
     form: str, kind: Any, whole: bool, numba: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not numba:
-        monkeypatch.setattr(avro_projection, "load_kernels", lambda _: None)
-    elif form == "avro":
+        monkeypatch.setattr(class_schemas, "load_kernels", lambda _: None)
+    elif form == "avro" or (form, kind) == ("protobuf", View):
         monkeypatch.delattr("moldau.streams.columnar.value_decoders.RecordDecoder.decode")
     driver = TestDriver(counting(form, kind, whole=whole))
     numbers, weights = Counter[tuple[str, int]](), Counter[tuple[str, int]]()

@@ -18,8 +18,6 @@ from moldau.serialization.errors import InvalidData, RegistryUnavailable, Schema
 from moldau.serialization.formats import FORMATS
 from moldau.serialization.schema_cache import CachedSchema, SchemaCache
 from moldau.serialization.schemas import parse
-from moldau.serialization.schemas.avro import AvroSchema
-from moldau.serialization.schemas.avro.types import AvroType
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import TypedReader
 from moldau.serialization.structs import shapes
@@ -142,12 +140,6 @@ class StructRegistry:
             # Parse now, so that an invalid schema raises ConfigError here instead of failing a record later.
             _ = schema.parsed
         self._schemas[schema_id] = schema
-
-    def avro_type(self, schema_id: int) -> AvroType | None:
-        """Return the Avro type of an already fetched schema, or None if it is unknown or not Avro."""
-        schema = self._schemas.get(schema_id)
-        parsed = schema.parsed if schema is not None and schema.kind == "AVRO" else None
-        return parsed.type if isinstance(parsed, AvroSchema) else None
 
     def reader(self, schema_type: str, kind: Any) -> Callable[[bytes], Any]:
         """Return a function that decodes values into the type `kind`. Fetch their schemas before using it.

@@ -27,7 +27,7 @@ from moldau.sql.topics.decoding import RecordMask, TopicDecoder
 from moldau.sql.topics.table import TopicBatch
 from moldau.sql.views.column_types import column_types, example_row, parsed_type
 from moldau.streams.columnar.columns import field_column
-from moldau.streams.columnar.value_decoders import schema_guids, schema_ids
+from moldau.streams.columnar.value_decoders import schema_ids
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
@@ -148,7 +148,7 @@ class ViewRows:
     def _payload_reader(self, batch: TopicBatch) -> PayloadReader:
         """Return the function that parses the values of a batch. Fetch the batch's schemas if the format has any."""
         if self.view.format in REGISTRY_FORMATS:
-            fetch = partial(self._registry.fetch, {*schema_ids(batch.records), *schema_guids(batch.records)})
+            fetch = partial(self._registry.fetch, schema_ids(batch.records))
             wait_for_registry(fetch, timeout_s=self._run.connection.timeout_s, on_wait=lambda _: self._run.check())
             return partial(registry_payload, self._registry)
         return (lambda data: (load_json(data), UNKNOWN_TYPE)) if self.view.format == JSON else msgpack_payload

@@ -1,7 +1,7 @@
-"""Numba kernels that read Avro values in Confluent's wire format into columns (the `streams-fast` extra).
+"""Numba kernels that read Avro values into columns (the `streams-fast` extra).
 
 They run the instructions of `avro_plan`. Every read is checked against the end of its value, and the work for a value
-is bounded by its length.
+is bounded by its length. The Protobuf kernel shares the readers of numbers and text.
 """
 
 from __future__ import annotations
@@ -11,33 +11,62 @@ from typing import Any
 import numpy as np
 
 from moldau.streams.columnar.avro_plan import MAX_DEPTH, AvroOp
-from moldau.streams.columnar.jit import kernel
+from moldau.streams.columnar.jit import byte_at, copy_bytes, scanner, stack_numbers, word_at
 
-DONE, FAILED = -1, -2
-
-_HEADER = 5
+_HIGH_BITS = np.uint64(0x8080_8080_8080_8080)
 _UUID_LENGTH = 36
+_DECIMAL_BYTES = 16
 
 
-@kernel
-def _long(data: Any, at: int, end: int) -> Any:
-    """Read a zigzag varint, and return it with the next position. The position is -1 if the varint is invalid."""
-    value, shift = np.uint64(0), np.uint64(0)
+@scanner
+def varint(data: Any, at: int, end: int) -> Any:
+    """Read the bits of a varint, and return them with the next position. The position is -1 if it is invalid."""
+    value = shift = np.int64(0)
     while at < end:
-        octet = data[at]
+        octet = byte_at(data, at)
         at += 1
         if shift == 63 and octet > 1:
             break
-        value |= np.uint64(octet & 0x7F) << shift
+        value |= (octet & 0x7F) << shift
         if octet < 0x80:
-            return np.int64(value >> np.uint64(1)) ^ -np.int64(value & np.uint64(1)), at
-        shift += np.uint64(7)
+            return value, at
+        shift += 7
     return np.int64(0), -1
 
 
-@kernel
-def _is_utf8(data: Any, at: int, end: int) -> bool:
+@scanner
+def _long(data: Any, at: int, end: int) -> Any:
+    """Read a zigzag varint, and return it with the next position. The position is -1 if the varint is invalid."""
+    bits, at = varint(data, at, end)
+    return np.int64(np.uint64(bits) >> np.uint64(1)) ^ -(bits & 1), at
+
+
+@scanner
+def little_endian(data: Any, at: int, end: int) -> Any:
+    bits = 0
+    for index in range(end - at):
+        bits |= byte_at(data, at + index) << 8 * index
+    return bits
+
+
+@scanner
+def twos_complement(data: Any, at: int, end: int) -> Any:
+    """Read a big-endian integer. Return whether it fits 64 bits, and its value."""
+    number = -(byte_at(data, at) >> 7) if at < end else 0
+    for index in range(at, end):
+        if not -(1 << 55) <= number < 1 << 55:
+            return False, 0
+        number = number << 8 | byte_at(data, index)
+    return end - at <= _DECIMAL_BYTES, number
+
+
+@scanner
+def is_utf8(data: Any, at: int, end: int) -> bool:
     """Return whether `data[at:end]` is valid UTF-8. Like Python, reject overlong forms and surrogates."""
+    while at < end and at + 8 <= len(data):  # Skip ASCII a word at a time. The shift drops the bytes after the end.
+        if (word_at(data, at) & _HIGH_BITS) << np.uint64(8 * max(at + 8 - end, 0)):
+            break
+        at += 8
     while at < end:
         first = data[at]
         at += 1
@@ -56,7 +85,7 @@ def _is_utf8(data: Any, at: int, end: int) -> bool:
     return True
 
 
-@kernel
+@scanner
 def _is_uuid(data: Any, at: int, end: int) -> bool:
     if end - at != _UUID_LENGTH:
         return False
@@ -70,41 +99,21 @@ def _is_uuid(data: Any, at: int, end: int) -> bool:
     return True
 
 
-@kernel
-def project(
-    data: Any,  # the Avro values, each followed by a separator byte
-    ends: Any,  # 0, then the position after each separator
-    ids: Any,  # the schema ids that have instructions
-    entries: Any,  # the first instruction for each id
-    instructions: Any,
-    numbers: Any,  # [column, record]: an integer, the bits of a double, or where a string starts
-    lengths: Any,  # [column, record]: the length of a string
-    present: Any,
-) -> int:
-    """Decode Avro values into columns by running the instructions of their schemas.
-
-    Return DONE, FAILED if a value may be invalid, or the id of a schema that has no instructions yet.
-    """
-    left = np.zeros(MAX_DEPTH, np.int64)  # items in the current block of each open array or map
-    known, entry = -1, 0
-    for record in range(len(ends) - 1):
-        at, end = ends[record], ends[record + 1] - 1
-        if end - at < _HEADER or data[at] != 0:
-            return FAILED
-        schema_id = 0
-        for index in range(1, _HEADER):
-            schema_id = schema_id << 8 | data[at + index]
-        if schema_id != known:
-            for index in range(len(ids)):
-                if ids[index] == schema_id:
-                    known, entry = schema_id, entries[index]
-            if schema_id != known:
-                return schema_id
-        at += _HEADER
-        step, items = entry, end - at  # To bound the work, allow at most one array or map item per byte.
+@scanner
+def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any, lengths: Any, present: Any) -> int:
+    """Decode Avro values into zeroed `Cells`. Return the number of values before the first that may be invalid."""
+    left = stack_numbers(MAX_DEPTH)  # items in the current block of each open array or map
+    for depth in range(MAX_DEPTH):
+        left[depth] = 0
+    for record in range(len(begins)):
+        at = begins[record]
+        end = at + sizes[record]
+        step = 0
+        items = sizes[record]  # To bound the work, allow at most one array or map item per byte.
         while True:
-            op, column = instructions[step, 0], instructions[step, 1]
-            a, b, c = instructions[step, 2], instructions[step, 3], instructions[step, 4]
+            row = np.uint64(step)  # An unsigned index spares the test for a negative one.
+            op, column = instructions[row, 0], instructions[row, 1]
+            a, b, c = instructions[row, 2], instructions[row, 3], instructions[row, 4]
             step += 1
             number, length = np.int64(0), np.int64(0)
             if op == AvroOp.END.value:
@@ -112,7 +121,7 @@ def project(
             if op == AvroOp.INTEGER.value or op == AvroOp.INTEGER_AS_REAL.value:
                 number, at = _long(data, at, end)
                 if at < 0 or not a <= number <= b:
-                    return FAILED
+                    return record
                 if op == AvroOp.INTEGER_AS_REAL.value:
                     number = np.float64(number).view(np.int64)
                 elif c != 1:
@@ -120,36 +129,35 @@ def project(
             elif op == AvroOp.TEXT.value or op == AvroOp.UUID.value or op == AvroOp.BYTES.value:
                 length, at = _long(data, at, end)
                 if at < 0 or not 0 <= length <= end - at:
-                    return FAILED
+                    return record
                 number, at = at, at + length
                 if op == AvroOp.TEXT.value:
-                    is_valid = _is_utf8(data, number, at)
+                    is_valid = is_utf8(data, number, at)
                 else:
                     is_valid = _is_uuid(data, number, at) if op == AvroOp.UUID.value else a <= length <= b
                 if not is_valid:
-                    return FAILED
+                    return record
             elif op == AvroOp.JUMP.value:
                 step = a
             elif op == AvroOp.BRANCH.value:
                 number, at = _long(data, at, end)
                 if at < 0 or not 0 <= number < a:
-                    return FAILED
+                    return record
                 step += number
             elif op == AvroOp.REAL.value:
                 if a > end - at:
-                    return FAILED
-                for index in range(a):
-                    number |= np.int64(data[at + index]) << 8 * index
+                    return record
+                number = little_endian(data, at, at + a)
                 if a == 4:
                     number = np.float64(np.uint32(number).view(np.float32)).view(np.int64)
                 at += a
             elif op == AvroOp.BOOLEAN.value:
                 if at == end or data[at] > 1:
-                    return FAILED
+                    return record
                 number, at = np.int64(data[at]), at + 1
             elif op == AvroOp.FIXED.value:
                 if a > end - at:
-                    return FAILED
+                    return record
                 number, length, at = at, a, at + a
             elif op == AvroOp.ITEM.value:
                 if left[a] == 0:
@@ -158,32 +166,52 @@ def project(
                         number = -number
                         _, at = _long(data, at, end)
                     if at < 0 or not 0 <= number <= items:
-                        return FAILED
+                        return record
                     left[a], items = number, items - number
                 if left[a] == 0:
                     step = b
                 else:
                     left[a] -= 1
+            elif op == AvroOp.DECIMAL.value:
+                start = numbers[column, record]
+                is_valid, number = twos_complement(data, start, start + lengths[column, record])
+                if not is_valid:
+                    return record
+                length = a
             elif op == AvroOp.CONSTANT.value:
                 number, length = a, b
             elif op != AvroOp.NULL.value:
-                return FAILED
+                return record
             if column >= 0:
                 numbers[column, record] = number
                 lengths[column, record] = length
                 present[column, record] = op != AvroOp.NULL.value
         if at != end:
-            return FAILED
-    return DONE
+            return record
+    return len(begins)
 
 
-@kernel
+@scanner
 def gather(data: Any, constants: Any, starts: Any, lengths: Any, texts: Any, text_ends: Any) -> None:
     """Copy a column's strings into one contiguous buffer. A negative start points into `constants`."""
     to = 0
     for record in range(len(starts)):
         start = starts[record]
-        for index in range(lengths[record]):
-            texts[to] = data[start + index] if start >= 0 else constants[index - start - 1]
-            to += 1
+        if start >= 0:
+            copy_bytes(data, start, texts, to, lengths[record])
+        else:
+            copy_bytes(constants, -1 - start, texts, to, lengths[record])
+        to += lengths[record]
         text_ends[record + 1] = to
+
+
+@scanner
+def starts_with(data: Any, begins: Any, sizes: Any, prefix: Any, flags: Any) -> None:
+    """Set a flag for each value that starts with `prefix`, and clear the others."""
+    for record in range(len(begins)):
+        equal = 0
+        while equal < min(len(prefix), sizes[record]) and byte_at(data, begins[record] + equal) == byte_at(
+            prefix, equal
+        ):
+            equal += 1
+        flags[record] = equal == len(prefix)

@@ -24,6 +24,7 @@ from moldau.serialization.schemas.avro.types import (
     AvroUnion,
 )
 from moldau.serialization.structs import shapes
+from moldau.streams.columnar.projection import inner_columns
 
 Path = tuple[str, ...]
 
@@ -50,6 +51,7 @@ class AvroOp(IntEnum):
     FIXED = 12  # read exactly `a` bytes
     NULL = 13
     CONSTANT = 14  # the number `a`, or a string of `b` bytes at index `-1 - a` of the constants
+    DECIMAL = 15  # turn the bytes that were just stored into the digits of a decimal with the scale `a`
 
 
 MAX_DEPTH = 16
@@ -66,48 +68,38 @@ _UNCONSTRAINED = (
 )
 
 
-class AvroPlans:
-    """Compiles writer schemas into one list of instructions. `columns` maps the needed fields to columns."""
+class AvroPlan:
+    """Compiles a writer's schema into instructions. `columns` maps the needed fields, such as "a.b", to columns."""
 
-    def __init__(self, reader: mi.StructType, columns: Mapping[str, int]) -> None:
-        self._reader = reader
-        self._columns = columns
+    def __init__(self, writer: AvroRecord, reader: mi.StructType, columns: Mapping[str, int]) -> None:
         self.instructions: list[list[int]] = []
         self.constants = bytearray()
-        self._limit = 0
-
-    def add(self, writer: AvroType) -> int:
-        """Compile a schema, and return the index of its first instruction."""
-        entry = len(self.instructions)
-        self._limit = entry + _MAX_INSTRUCTIONS
-        if isinstance(writer, AvroRecord):
-            self._record(writer, self._reader, self._columns, 0)
-        else:
-            self._emit(AvroOp.GIVE_UP)
+        self._record(writer, reader, columns, 0)
         self._emit(AvroOp.END)
-        return entry
 
     def _emit(self, op: AvroOp, column: int = _NO_COLUMN, a: int = 0, b: int = 0, c: int = 1) -> list[int]:
         self.instructions.append([op, column, a, b, c])
         return self.instructions[-1]
 
-    def _value(self, writer: AvroType, reader: mi.Type | None, column: int, depth: int) -> None:
+    def _value(
+        self, writer: AvroType, reader: mi.Type | None, column: int, depth: int, inner: Mapping[str, int] | None = None
+    ) -> None:
         """Emit the instructions to decode one Avro value into the reader's type.
 
-        If `reader` is None, the value is skipped.
+        If `reader` is None, the value is skipped. `inner` has the columns of a record's fields.
         """
         others, nullable = ([], True) if reader is None else shapes.alternatives(reader)
         wanted = shapes.bare(others[0]) if others else None
-        if depth >= MAX_DEPTH or len(self.instructions) > self._limit:
+        if depth >= MAX_DEPTH or len(self.instructions) > _MAX_INSTRUCTIONS:
             self._emit(AvroOp.GIVE_UP)
         elif isinstance(writer, AvroUnion):
-            self._branches([partial(self._value, branch, reader, column, depth) for branch in writer.branches])
+            self._branches([partial(self._value, branch, reader, column, depth, inner) for branch in writer.branches])
         elif writer.kind == "null":
             self._emit(AvroOp.NULL if nullable else AvroOp.GIVE_UP, column)
         elif reader is not None and len(others) != 1:
             self._emit(AvroOp.GIVE_UP)
         elif isinstance(writer, AvroRecord) and (wanted is None or isinstance(wanted, mi.StructType)):
-            self._record(writer, wanted, {}, depth + 1)
+            self._record(writer, wanted, inner or {}, depth + 1)
         elif isinstance(writer, AvroEnum):
             self._branches([partial(self._symbol, symbol, wanted, column) for symbol in writer.symbols])
         elif isinstance(writer, AvroArray | AvroMap):
@@ -115,6 +107,8 @@ class AvroPlans:
         elif wanted is None or wanted in _UNCONSTRAINED:
             op, *arguments = _scalar(writer, None if wanted is None else type(wanted))
             self._emit(AvroOp(op), column, *arguments)
+            if isinstance(wanted, mi.DecimalType) and column != _NO_COLUMN and op != AvroOp.GIVE_UP:
+                self._emit(AvroOp.DECIMAL, column, writer.properties.get("scale", 0))
         else:
             self._emit(AvroOp.GIVE_UP)
 
@@ -129,8 +123,11 @@ class AvroPlans:
             if member is None:
                 self._value(field.type, None, _NO_COLUMN, depth)
             else:
-                self._value(field.type, member.type, columns.get(member.attribute, _NO_COLUMN), depth)
+                column = columns.get(member.attribute, _NO_COLUMN)
+                self._value(field.type, member.type, column, depth, inner_columns(columns, member.attribute))
         for member in wanted.values():
+            if inner_columns(columns, member.attribute) and not member.required and member.default is not None:
+                self._emit(AvroOp.GIVE_UP)
             self._default(member, columns.get(member.attribute, _NO_COLUMN))
 
     def _default(self, member: shapes.StructMember, column: int) -> None:
@@ -161,9 +158,9 @@ class AvroPlans:
 
         If the reader's type does not allow the symbol, emit the instruction GIVE_UP.
         """
-        if wanted == mi.StrType():
+        if wanted == mi.StrType() or (wanted is not None and symbol in shapes.choices(wanted)):
             self._constant(symbol.encode(), column)
-        elif wanted is not None and symbol not in shapes.choices(wanted):
+        elif wanted is not None:
             self._emit(AvroOp.GIVE_UP)
 
     def _branches(self, branches: list[Callable[[], None]]) -> None:
@@ -197,7 +194,7 @@ class AvroPlans:
         item[3] = len(self.instructions)
 
 
-class PathPlan(AvroPlans):
+class PathPlan(AvroPlan):
     """Compiles instructions that decode an Avro schema into columns, without a target Python type.
 
     `kinds` maps each column's field path to its type.
@@ -208,7 +205,8 @@ class PathPlan(AvroPlans):
     """
 
     def __init__(self, writer: AvroType, opened: Container[Path], skipped: Container[Path]) -> None:
-        self.instructions, self._limit, self.kinds = [], _MAX_INSTRUCTIONS, dict[Path, type]()
+        self.instructions = []
+        self.kinds: dict[Path, type] = {}
 
         def add(part: AvroType, path: Path) -> None:
             if path in skipped or part.kind == "null":

@@ -80,7 +80,8 @@ def index_batches(data: Any, rows: Any) -> int:
 
     The caller must verify the checksum of each batch whose records take more than `VERIFIED_BYTES`.
     """
-    at = count = np.int64(0)
+    at: Any = np.int64(0)
+    count = 0
     while at + HEADER_SIZE <= len(data):
         size = LENGTH_FROM + np.int32(_big_endian(data, at + _LENGTH_AT, at + LENGTH_FROM))
         if at + size > len(data):
@@ -100,7 +101,7 @@ def index_batches(data: Any, rows: Any) -> int:
         rows[count, 5] = size - HEADER_SIZE
         at += size
         count += 1
-    return int(count)
+    return count
 
 
 @scanner

@@ -514,7 +514,8 @@ def project(
 ) -> int:
     """Parse JSON objects, and write the wanted fields into the column arrays.
 
-    Return a bit mask of the columns that contain escapes, or -1 if a record may be invalid or repeats a field.
+    Return a bit mask of the columns that contain escapes. If a record may be invalid or repeats a field, return
+    `~record`, which is negative.
     """
     escaped, layout, known = 0, stack_numbers(_LAYOUT_SIZE), np.int64(0)
     cells, positions = (numbers, ends, present), stack_numbers(_GROUP)
@@ -542,14 +543,14 @@ def project(
                 field, at = layout[entry + _FIELD], at + layout[entry + _PREFIX_SIZE]
             else:
                 if byte_at(data, at) != (_COMMA if entry else _OPEN):
-                    return -1
+                    return ~record
                 at += 2 if entry and byte_at(data, at + 1) == _SPACE else 1
                 if 0 < entry <= known:
                     field = layout[entry - _ENTRY + _FIELD]
                 # Fields usually come in the order of their declaration.
                 field, at = _name(data, at, np.uint64(field + 1), names, name_ends, patterns, nullable)
                 if at < 0:
-                    return -1
+                    return ~record
             has_escapes = False
             kind, number, begin, end = TEXT, at + 1, at, at
             if byte_at(data, at) == _QUOTE:
@@ -564,19 +565,19 @@ def project(
             else:
                 kind, number, at = _literal(data, at)
             if at < 0:
-                return -1
+                return ~record
             wanted, column, bit = ANYTHING, -1, 0
             if field >= 0:
                 wanted, column = kinds[np.uint64(field)], places[np.uint64(field)]
                 index = column if nullable & IS_CLOSED else field
                 bit = 1 << index if index >= 0 else 0
                 if seen & bit:
-                    return -1
+                    return ~record
                 seen |= bit
                 if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
                     number, end = begin, at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable & bit):
-                    return -1
+                    return ~record
                 if column >= 0 and kind != NULL:
                     numbers[column, record], ends[column, record], present[column, record] = number, end, True
                     escaped |= np.int64(has_escapes) << column
@@ -588,7 +589,7 @@ def project(
                 known = entry + _ENTRY if begin <= prefix + BLOCK <= len(data) else entry
             entry += _ENTRY
         if not entry or seen & required != required or at + 1 != begins[record] + sizes[record]:
-            return -1
+            return ~record
     return escaped
 
 

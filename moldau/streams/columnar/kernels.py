@@ -40,12 +40,14 @@ def _varint(data: Any, at: int, end: int) -> Any:
 
 
 @scanner
-def read_records(data: Any, batches: Any, ends: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any) -> int:
+def read_records(
+    data: Any, batches: Any, ends: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any, first_bytes: Any
+) -> int:
     """Parse Kafka records into the output arrays. Return the index of the first corrupt batch, or -1.
 
     `batches` has the rows of a `BatchTable`, and `ends` has the end of each batch's records in `data`. `begins` and
-    `sizes` have three rows: keys, values and headers. The size is -1 for null or for no headers. In a record without
-    headers, the header count is overwritten with a line feed, which then terminates the value.
+    `sizes` have three rows: keys, values and headers. The size is -1 for null or for no headers. The first byte of the
+    header count is moved to `first_bytes`, and replaced with a line feed, which then terminates the value.
     """
     at, record, loaded = 0, np.uint64(0), 0
     for batch in range(len(batches)):
@@ -79,8 +81,8 @@ def read_records(data: Any, batches: Any, ends: Any, begins: Any, sizes: Any, ti
                 begins[field, record], sizes[field, record] = at, max(length, -1)
                 at += max(length, 0)
             begins[2, record], sizes[2, record] = at, stop - at if stop - at > 1 else -1
-            if stop - at == 1:
-                data[at] = _LINE
+            first_bytes[record] = byte_at(data, at)
+            data[at] = _LINE
             offsets[record] = base_offset + offset
             timestamps[record] = base_time + has_deltas * time
             record, at = record + np.uint64(1), stop

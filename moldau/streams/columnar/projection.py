@@ -6,11 +6,11 @@ give. If the kernel rejects a batch, the caller decodes it in full.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from types import ModuleType
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 import numpy as np
@@ -18,7 +18,7 @@ import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.computed_field import timestamp_fields
-from moldau.streams.columnar.records import ValueSpans, arrow_column
+from moldau.streams.columnar.records import Numbers, ValueSpans, arrow_column
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expressions import Expr, fields_of
@@ -32,12 +32,67 @@ _LONGEST_PAUSE = 64
 
 PARSED_CLASSES = (int, str, float, bool, datetime, Any)
 
+_SEARCHED_RECORDS = 2048  # The search for unusual values passes this many at once to a kernel.
+_USUAL_PER_UNUSUAL = 16
+_UNUSUAL_MIN = 16  # The search does not give up before it has found this many.
+
+Columns = dict[str, pl.Series]
+NestedReader = Callable[[ValueSpans], Columns | None]
+_T = TypeVar("_T")
+
+
+class Projection(Protocol):
+    """Reads some fields of values as columns, with the same result as a full decode. The values must not be null."""
+
+    def read(self, values: ValueSpans) -> Columns | None:
+        """Return the needed fields as columns, or None if any value has to be decoded in full."""
+
+    def unusual(self, values: ValueSpans) -> list[int] | None:
+        """Return the indexes of values that make `read` fail, or None if there are many. There may be further ones."""
+
+
+def unusual_indexes(values: ValueSpans, usual_count: Callable[[ValueSpans], int]) -> list[int] | None:
+    """Implement `Projection.unusual` with a function that counts the values before the first unusual one."""
+    unusual: list[int] = []
+    start = 0
+    while start < len(values.sizes):
+        stop = min(start + _SEARCHED_RECORDS, len(values.sizes))
+        start += usual_count(values.taken(slice(start, stop)))
+        if start < stop:
+            unusual.append(start)
+            start += 1
+        if len(unusual) > _UNUSUAL_MIN + start // _USUAL_PER_UNUSUAL:
+            return None
+    return unusual
+
+
+def fewest_unusual(projections: Iterable[Projection], values: ValueSpans) -> list[int] | None:
+    """Implement `Projection.unusual` for a reader that tries several projections."""
+    candidates = (projection.unusual(values) for projection in projections)
+    return min((unusual for unusual in candidates if unusual is not None), key=len, default=None)
+
+
+def interleaved(parts: Sequence[tuple[Numbers, Columns]]) -> Columns:
+    """Combine the columns of several groups of records. Each group comes with the ascending indexes of its records."""
+    if len(parts) == 1:
+        return parts[0][1]
+    order = np.concatenate([indexes for indexes, _ in parts]).argsort(kind="stable")
+    return {name: pl.concat([columns[name] for _, columns in parts]).gather(order) for name in parts[0][1]}
+
+
+def inner_columns(columns: Mapping[str, _T], field: str) -> dict[str, _T]:
+    """Return the entries for the columns inside a field. For the field "a", the name "a.b" becomes "b"."""
+    prefix = f"{field}."
+    return {name.removeprefix(prefix): entry for name, entry in columns.items() if name.startswith(prefix)}
+
 
 class JsonProjection:
     """Decodes selected fields of JSON objects into columns.
 
     With `checks_case`, a batch is rejected if a name differs from a field's name only in case. The float fields in
-    `as_text` are returned as strings, with their original digits.
+    `as_text` are returned as strings, with their original digits. The fields in `nested` must be JSON objects or
+    arrays, and each has a function that reads or validates them. With `pauses`, some batches after a failure are not
+    tried.
     """
 
     def __init__(
@@ -48,16 +103,21 @@ class JsonProjection:
         *,
         checks_case: bool = False,
         as_text: Collection[str] = (),
+        nested: Mapping[str, NestedReader] | None = None,
+        pauses: bool = True,
     ) -> None:
+        nested = nested or {}
         codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
-        kinds = dict(zip(PARSED_CLASSES, codes, strict=True))
+        kinds = dict(zip(PARSED_CLASSES, codes, strict=True)) | {dict: kernels.NESTED}
         fields = msgspec.structs.fields(value.type)
         self._kernels = kernels
         self._columns = {name: FieldType.STR if name in as_text else value.schema[name] for name in needed}
         names = [field.encode_name.encode() for field in fields]
         # Parse even unused datetime fields, to validate them.
         times = [name for name in value.schema if value.is_datetime(name)]
-        places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}
+        places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times, *nested]))}
+        self._nested = [(name, places[name], read) for name, read in nested.items()]
+        self._longest_pause = _LONGEST_PAUSE if pauses else 0
         self._width, self._times = len(places), [places[name] for name in times]
         # If a field is missing, the compiled parser can only store null. So mark a field as required if its default is
         # not None. A batch that lacks such a field then falls back to a full decode.
@@ -79,29 +139,58 @@ class JsonProjection:
 
         The values must not be null.
         """
-        column = self.parse(values)
-        return None if column is None else {name: column(name) for name in self._columns}
+        if (parsed := self._parse_unless_paused(values)) is None:
+            return None
+        column, inner = parsed
+        return {name: column(name) for name in self._columns} | inner
 
     def parse(self, values: ValueSpans) -> Callable[[str], pl.Series] | None:
         """Parse values like `read`, but return a function that builds the column of one needed field."""
+        parsed = self._parse_unless_paused(values)
+        return None if parsed is None else parsed[0]
+
+    def unusual(self, values: ValueSpans) -> list[int] | None:
+        """Return the indexes of the values that the kernel rejects, or None if there are many."""
+        arrays = self._arrays(_SEARCHED_RECORDS)
+
+        def usual_count(part: ValueSpans) -> int:
+            result: int = self._kernels.project(*part, *self._schema, *arrays)
+            return ~result if result < 0 else len(part.sizes)
+
+        if unusual := unusual_indexes(values, usual_count):
+            self._pause = self._paused = 0  # The caller tries again without them.
+        return unusual
+
+    def _parse_unless_paused(self, values: ValueSpans) -> tuple[Callable[[str], pl.Series], Columns] | None:
         if self._paused:  # back off after failures: trying every batch would cost more than it saves
             self._paused -= 1
             return None
-        columns = self._parse(values)
-        self._pause = 0 if columns is not None else min(2 * self._pause + 1, _LONGEST_PAUSE)
+        parsed = self._parse(values)
+        self._pause = 0 if parsed is not None else min(2 * self._pause + 1, self._longest_pause)
         self._paused = self._pause
-        return columns
+        return parsed
 
-    def _parse(self, values: ValueSpans) -> Callable[[str], pl.Series] | None:
-        """Run the compiled JSON parser, and return a function that builds a column. Return None if parsing fails."""
-        shape, data = (self._width, len(values.sizes)), values.data
-        arrays = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
-        escaped = self._kernels.project(*values, *self._schema, *arrays) if shape[1] else -1
+    def _arrays(self, records: int) -> tuple[Any, Any, Any]:
+        shape = self._width, records
+        return np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
+
+    def _parse(self, values: ValueSpans) -> tuple[Callable[[str], pl.Series], Columns] | None:
+        """Run the kernel. Return a function that builds a column, and the nested columns, or None if parsing fails."""
+        data = values.data
+        arrays = self._arrays(len(values.sizes))
+        escaped = self._kernels.project(*values, *self._schema, *arrays)
         if escaped < 0:
             return None
         if not all(self._kernels.instants(data, *(array[place] for array in arrays)) for place in self._times):
             return None
-        return partial(self._column, data, arrays, escaped)
+        inner = {}
+        for field, place, read in self._nested:
+            begins, ends, present = (array[place] for array in arrays)
+            if (columns := read(ValueSpans(data, begins[present], (ends - begins)[present]))) is None:
+                return None
+            for name, column in columns.items():
+                inner[f"{field}.{name}"] = _spread(column, present).alias(f"{field}.{name}")
+        return partial(self._column, data, arrays, escaped), inner
 
     def _column(self, data: Any, arrays: Iterable[Any], escaped: int, name: str) -> pl.Series:
         """Build a polars column from the compiled parser's output arrays for one field."""
@@ -122,6 +211,13 @@ class JsonProjection:
         return column if kind in (FieldType.INT, FieldType.STR) else column.cast(DTYPES[kind])
 
 
+def _spread(column: pl.Series, present: Any) -> pl.Series:
+    """Put the values of a column where `present` is true, and nulls between them."""
+    if len(column) == len(present):
+        return column
+    return pl.concat([column.clear(1), column]).gather(present.cumsum() * present)
+
+
 def needed_fields(root: Step) -> list[str] | None:
     """Return the fields read by a source and its steps. Return None if whole values are needed."""
     assert isinstance(root.what, SourceNode)
@@ -131,7 +227,17 @@ def needed_fields(root: Step) -> list[str] | None:
     if needed is None or (callable(timestamp) and not timed) or is_text:
         return None
     needed = [name for name in (*map(schema.plain_name, needed), *timed) if name and not name.startswith(RECORD_MARK)]
-    return list(dict.fromkeys(needed)) if schema.is_open or all(name in schema for name in needed) else None
+    is_known = all(name in schema or (name not in timed and _is_nested_field(schema, name)) for name in needed)
+    return list(dict.fromkeys(needed)) if schema.is_open or is_known else None
+
+
+def _is_nested_field(fields: Mapping[str, FieldType], name: str) -> bool:
+    """Return whether a name such as "a.b" refers to a declared field of a nested class."""
+    for part in name.split("."):
+        if part not in fields:
+            return False
+        fields = dict(fields[part].fields)
+    return True
 
 
 def passes_json(root: Step) -> bool:

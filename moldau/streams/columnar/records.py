@@ -196,8 +196,17 @@ class RecordColumns:
             return self._spans if self._spans.sizes.min(initial=0) >= 0 else None
         if len(self) < _LINES_MIN or None in self.values:
             return None
+        return self.all_spans()
+
+    def all_spans(self) -> ValueSpans:
+        """Return the positions of all values, including nulls. Values from a Python list are copied into a buffer."""
+        if self._spans is not None:
+            return self._spans
         data, ends = self.packed()
-        return ValueSpans(data, ends[:-1], np.diff(ends) - 1)
+        sizes = np.diff(ends) - 1
+        if None in self.values:
+            sizes[[value is None for value in self.values]] = -1
+        return ValueSpans(data, ends[:-1], sizes)
 
     @property
     def lines(self) -> memoryview | None:
@@ -231,7 +240,7 @@ class RecordColumns:
         return self._values_at(np.asarray(places, np.int64))  # type: ignore[return-value]
 
     def _values_at(self, at: Numbers) -> list[bytes | None]:
-        if self._spans is not None:
+        if self._spans is not None and self._values is None:
             return self._spans.taken(at).to_list()
         return list(map(self.values.__getitem__, at.tolist()))
 
@@ -324,14 +333,11 @@ def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[R
         raise CorruptData(f"batches of {len(data)} bytes cannot hold {count} records")
     begins, sizes = np.empty((3, count), np.int64), np.empty((3, count), np.int64)
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
-    if (corrupt := kernels.read_records(data, batches, ends, begins, sizes, timestamps, offsets)) >= 0:
+    first_bytes = np.empty(count, np.uint8)
+    if (corrupt := kernels.read_records(data, batches, ends, begins, sizes, timestamps, offsets, first_bytes)) >= 0:
         raise CorruptData(f"a record of the batch at offset {batches[corrupt, BASE_OFFSET]} is corrupt")
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
-    cells = None
-    if headers.sizes.max(initial=0) > 0:
-        cells = HeaderSpans(headers, data[headers.begins])
-        # End each value with a line feed. The kernel does this only for records without headers.
-        data[headers.begins] = _LINE
+    cells = HeaderSpans(headers, first_bytes) if headers.sizes.max(initial=0) > 0 else None
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
     new = offsets >= np.repeat([part.position for part in parts], counts)
     return records if new.all() else records.only(np.flatnonzero(new)), new

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -11,24 +11,23 @@ from moldau.serialization.wire_format import BY_GUID, BY_ID, GUID_BYTES, ID_BYTE
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
 
-if TYPE_CHECKING:
-    from moldau.streams.columnar.avro_projection import AvroProjection
-
 KERNEL_RECORDS = 64  # Smaller batches are decoded record by record, which is faster for them.
 
 
 class RecordDecoder:
     """Decodes record values one by one with the function `read`.
 
-    `columns` is a faster decoder for large Avro batches, but it cannot decode every batch.
+    `read_batch` is a faster decoder for large batches, but it cannot decode every batch.
     """
 
-    def __init__(self, read: Callable[[bytes], Any], columns: AvroProjection | None = None) -> None:
+    def __init__(
+        self, read: Callable[[bytes], Any], read_batch: Callable[[RecordColumns], list[Any] | None] | None = None
+    ) -> None:
         self._read = read
-        self._columns = columns
+        self._read_batch = read_batch
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        return None if self._columns is None or len(records) < KERNEL_RECORDS else self._columns.rows(records)
+        return None if self._read_batch is None or len(records) < KERNEL_RECORDS else self._read_batch(records)
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
         """Decode all values. Raise Broken for the first invalid value."""
@@ -41,19 +40,15 @@ class RecordDecoder:
         return rows
 
 
-def schema_guids(records: RecordColumns) -> set[str]:
-    """Return the distinct schema GUIDs that are stored at the start of the record values."""
-    data, ends = records.packed()
-    starts = ends[:-1][(data[ends[:-1]] == BY_GUID) & (np.diff(ends) > GUID_BYTES)]
-    return {str(schema_in(prefix)) for prefix in {data[at : at + GUID_BYTES].tobytes() for at in starts.tolist()}}
-
-
-def schema_ids(records: RecordColumns) -> set[int]:
-    """Return the distinct schema ids of the values that are in Confluent's wire format."""
-    data, ends = records.packed()
-    starts = ends[:-1][np.diff(ends) > ID_BYTES]
-    starts = starts[data[starts] == BY_ID]
-    if not len(starts):
+def schema_ids(records: RecordColumns) -> set[int | str]:
+    """Return the distinct schema ids and GUIDs of the values that are in Confluent's wire format."""
+    data, begins, sizes = records.all_spans()
+    framed = begins if sizes.min(initial=ID_BYTES) >= ID_BYTES else begins[sizes >= ID_BYTES]
+    if not len(framed):
         return set()
-    ids = np.ndarray((len(data) - 3,), ">u4", data, strides=(1,))[starts + 1]
-    return {int(ids[0])} if (ids == ids[0]).all() else set(np.unique(ids).tolist())
+    ids = np.ndarray((len(data) - 4,), ">u4", data, 1, (1,))[framed]
+    if (is_by_id := data[framed] == BY_ID).all() and (ids == ids[0]).all():
+        return {int(ids[0])}
+    starts = begins[(data[begins] == BY_GUID) & (sizes >= GUID_BYTES)]
+    prefixes = {data[at : at + GUID_BYTES].tobytes() for at in starts.tolist()}
+    return {*np.unique(ids[is_by_id]).tolist(), *(str(schema_in(prefix)) for prefix in prefixes)}

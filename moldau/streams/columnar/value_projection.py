@@ -1,7 +1,7 @@
 """Reads the needed fields of a Python stream's JSON values as columns, for classes and for plain dicts.
 
 `JsonProjection` knows only Structs of simple fields. Other values are described to it by such a Struct, in which
-decimals, dates and UUIDs are text. Only their standard notations are accepted, which msgspec accepts too.
+decimals, dates, UUIDs and enums are text. A nested class has a projection of its own. msgspec validates lists and maps.
 """
 
 from __future__ import annotations
@@ -10,31 +10,35 @@ from collections.abc import Mapping, Sequence
 from dataclasses import is_dataclass
 from datetime import date
 from decimal import Decimal
+from enum import EnumType
+from functools import partial
 from types import ModuleType
-from typing import Annotated, Any, get_args, get_origin
+from typing import Annotated, Any, Literal, get_args, get_origin
 from uuid import UUID
 
 import msgspec
-import polars as pl
 
-from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.json_cells import UUID_TEXT
+from moldau.core.base.decoding import described
+from moldau.streams.columnar.model_hooks import read_external
 from moldau.streams.columnar.projection import (
     MAX_FIELDS,
     PARSED_CLASSES,
+    Columns,
     JsonProjection,
+    NestedReader,
+    fewest_unusual,
     has_plain_decoding,
+    inner_columns,
     needed_fields,
 )
 from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
 from moldau.streams.dsl.values.field_annotations import without_none
-from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, FieldType
+from moldau.streams.dsl.values.field_types import PRESENCE, FieldType
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.dsl.values.value_classes import ValueField
-
-Columns = dict[str, pl.Series]
 
 _TEXT_CLASSES = (Decimal, date, UUID)
 _DICT_CLASSES = {
@@ -49,13 +53,24 @@ _DICT_CLASSES = {
 class ClassProjection:
     """Reads the fields of a Struct or a dataclass. Its decimals may be either all strings or all numbers."""
 
-    def __init__(self, value: ValueType, needed: Sequence[str], kernels: ModuleType) -> None:
+    def __init__(
+        self, value: ValueType, needed: Sequence[str], kernels: ModuleType, *, is_nested: bool = False
+    ) -> None:
         self._needed = needed
         self._texts = {field.name: value.schema[field.name] for field in value.fields if _is_text(field)}
+        self._choices = {field.name: choices for field in value.fields if (choices := _choices(field))}
+        nested = {
+            field.name: _nested_reader(field, _inner(needed, field), kernels)
+            for field in value.fields
+            if _is_container(value, field)
+        }
+        texts = [*self._texts, *self._choices]
+        names = [*(name for name in needed if name in value.schema), *texts]
         has_decimals = any(kind.family == "decimal" for kind in self._texts.values())
+        structs = [_simple_struct(value, needed, decimal) for decimal in ((str, float) if has_decimals else (str,))]
         self._parsers = [
-            JsonProjection(_simple_struct(value, decimal), [*needed, *self._texts], kernels, as_text=self._texts)
-            for decimal in ((str, float) if has_decimals else (str,))
+            JsonProjection(struct, names, kernels, as_text=texts, nested=nested, pauses=not is_nested)
+            for struct in structs
         ]
 
     def read(self, values: ValueSpans) -> Columns | None:
@@ -65,9 +80,14 @@ class ClassProjection:
                 return self._converted(columns)
         return None
 
+    def unusual(self, values: ValueSpans) -> list[int] | None:
+        return fewest_unusual(self._parsers, values)
+
     def _converted(self, columns: Columns) -> Columns | None:
+        if not all(columns[name].is_in(choices).all() for name, choices in self._choices.items()):
+            return None
         for name, kind in self._texts.items():
-            if (column := _from_text(columns[name], kind)) is None:
+            if (column := from_text(columns[name], kind)) is None:
                 return None
             columns[name] = column
         return {name: columns[name] for name in self._needed}
@@ -92,6 +112,9 @@ class DictProjection:
             return None
         return {name: columns[own].alias(name) for own, name in self._names.items()}
 
+    def unusual(self, values: ValueSpans) -> list[int] | None:
+        return self._parser.unusual(values)
+
 
 def projection_of(root: Step) -> ClassProjection | DictProjection | None:
     """Return a decoder for only the needed JSON fields of a source. Return None if a full decode is needed."""
@@ -101,13 +124,59 @@ def projection_of(root: Step) -> ClassProjection | DictProjection | None:
     if value.type is dict:
         fields = _dict_fields(root, needed)
         return DictProjection(fields, kernels) if fields else None
-    if not (value.is_struct or is_dataclass(value.type)) or not has_plain_decoding(value):
+    return ClassProjection(value, needed, kernels) if _is_supported(value.type, needed) else None
+
+
+def _is_supported(cls: Any, needed: Sequence[str]) -> bool:
+    """Return whether `ClassProjection` can read the needed columns of a type."""
+    if not isinstance(cls, type) or not (issubclass(cls, msgspec.Struct) or is_dataclass(cls)):
+        return False
+    value = value_type(cls)
+    for field in value.fields:
+        if _is_container(value, field):
+            inner = _inner(needed, field)
+            is_read = not inner or _is_supported(without_none(field.type), inner)
+            if field.name in needed or not is_read:
+                return False
+        elif not (without_none(field.type) in PARSED_CLASSES or _is_text(field) or _choices(field)):
+            return False
+    return has_plain_decoding(value) and not any(value.schema[name] is FieldType.ANY for name in needed)
+
+
+def _inner(needed: Sequence[str], field: ValueField) -> list[str]:
+    return list(inner_columns(dict.fromkeys(needed), field.name))
+
+
+def _is_container(value: ValueType, field: ValueField) -> bool:
+    return value.schema[field.name].family in ("struct", "list", "map") or without_none(field.type) in (dict, list)
+
+
+def _choices(field: ValueField) -> list[str]:
+    """Return the values of an enum or a Literal of strings, or an empty list for other fields."""
+    declared = without_none(field.type)
+    if isinstance(declared, EnumType):
+        choices = [member.value for member in declared.__members__.values()]  # type: ignore[var-annotated]
+    else:
+        choices = list(get_args(declared)) if get_origin(declared) is Literal else []
+    return choices if all(type(choice) is str for choice in choices) else []
+
+
+def _nested_reader(field: ValueField, needed: Sequence[str], kernels: ModuleType) -> NestedReader:
+    declared = without_none(field.type)
+    if needed:
+        return ClassProjection(value_type(declared), needed, kernels, is_nested=True).read
+    return partial(_validated, msgspec.json.Decoder(described(declared), dec_hook=read_external))
+
+
+def _validated(decoder: msgspec.json.Decoder[Any], values: ValueSpans) -> Columns | None:
+    """Decode JSON values that no step reads. Return no columns if all are valid, or else None."""
+    lines, ends = values._replace(sizes=values.sizes + 1).concatenated()
+    lines[ends[1:] - 1] = ord("\n")
+    try:
+        decoder.decode_lines(lines.data)
+    except Exception:  # noqa: BLE001 - __post_init__ may raise anything
         return None
-    if not all(without_none(field.type) in PARSED_CLASSES or _is_text(field) for field in value.fields):
-        return None
-    if any(value.schema[name] is FieldType.ANY for name in needed):
-        return None
-    return ClassProjection(value, needed, kernels)
+    return {}
 
 
 def _dict_fields(root: Step, needed: Sequence[str]) -> dict[str, tuple[str, type]] | None:
@@ -134,17 +203,21 @@ def _is_text(field: ValueField) -> bool:
     return declared in _TEXT_CLASSES or (get_origin(declared) is Annotated and get_args(declared)[0] is Decimal)
 
 
-def _simple_struct(value: ValueType, decimal: type) -> ValueType:
+def _simple_struct(value: ValueType, needed: Sequence[str], decimal: type) -> ValueType:
     """Return the Struct that describes a class to the parser, with decimals of the JSON type `decimal`."""
     declared: list[Any] = []
     for field, has_default in zip(value.fields, _have_defaults(value), strict=True):
-        kind = field.type
-        if _is_text(field):
+        kind = without_none(field.type)
+        if _is_container(value, field):
+            kind = dict
+        elif kind not in PARSED_CLASSES:
             kind = decimal if value.schema[field.name].family == "decimal" else str
-            kind = kind if without_none(field.type) == field.type else kind | None
-        # The parser only needs to know whether a default is None.
+        if without_none(field.type) != field.type:
+            kind |= None
+        # The parser only needs to know whether a default is None. It cannot fill in the fields of a nested default.
         default = None if field.default is None else ""
-        declared.append((field.name, kind, default) if has_default else (field.name, kind))
+        may_lack = has_default and (default is None or not _inner(needed, field))
+        declared.append((field.name, kind, default) if may_lack else (field.name, kind))
     json_names = {field.name: field.encode_name for field in value.fields}
     return value_type(msgspec.defstruct("Fields", declared, rename=json_names, kw_only=True))
 
@@ -154,19 +227,3 @@ def _have_defaults(value: ValueType) -> list[bool]:
     if value.is_struct:
         return [not field.required for field in msgspec.structs.fields(value.type)]
     return [field.default is not msgspec.NODEFAULT for field in value.fields]
-
-
-def _from_text(texts: pl.Series, kind: FieldType) -> pl.Series | None:
-    """Convert text to decimals, dates or UUIDs. Return None if any text is unusual or invalid."""
-    if kind.family == "decimal":
-        fraction = rf"(\.[0-9]{{1,{kind.scale}}})?" if kind.scale else ""
-        notation = rf"-?[0-9]{{1,{max(DECIMAL_DIGITS - kind.scale, 1)}}}{fraction}"
-    else:
-        notation = "[1-9][0-9]{3}-[0-9]{2}-[0-9]{2}" if kind is FieldType.DATE else UUID_TEXT
-    if not texts.str.contains(f"^{notation}$").all():
-        return None
-    if kind is FieldType.DATE:
-        column = texts.str.to_date("%Y-%m-%d", strict=False)
-    else:
-        column = texts.cast(DTYPES[kind], strict=False)
-    return column if column.null_count() == texts.null_count() else None

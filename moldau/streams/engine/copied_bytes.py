@@ -37,7 +37,9 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     copies_keys = has_keys and _has_small_id(records.keys)
     if not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
-    copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
+    copies_values = is_raw and any(
+        isinstance(schema, int) and schema < UNIQUE_IDS_FROM for schema in schema_ids(records)
+    )
     if not copies_values and not copies_keys:
         return records.headers
     values = records.values if copies_values else repeat(None)

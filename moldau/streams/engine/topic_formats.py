@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache, cached_property, partial
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
-import polars as pl
 
 from moldau.core.base.decoding import described
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
@@ -23,17 +22,18 @@ from moldau.serialization.changes.payloads import PayloadReader, json_payload, m
 from moldau.serialization.wire_format import BY_ID, ID_BYTES, ORIGIN_HEADERS, TOPIC_SEPARATOR, schema_in, schema_topics
 from moldau.streams.columnar.dataclass_defaults import writing_defaults
 from moldau.streams.columnar.headers import unpack_headers
+from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
-from moldau.streams.columnar.projection import needed_fields
+from moldau.streams.columnar.projection import Projection, needed_fields
 from moldau.streams.columnar.records import SPANS_MIN, RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
-from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_guids, schema_ids
+from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
 from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.row_formats import RowFormat, ValueDecoder, row_format
+from moldau.streams.dsl.values.row_formats import ProjectingDecoder, RowFormat, ValueDecoder, row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,
@@ -48,11 +48,9 @@ from moldau.worker.renamed_fields import RenamedFields
 
 if TYPE_CHECKING:
     from moldau.serialization.structs.registry import StructRegistry
-    from moldau.streams.columnar.avro_projection import AvroProjection
 
 ValueEncoder = Callable[[Any], bytes]
 SchemaIds = set[tuple[str, int | str]]  # (topic, id): the same id may mean another schema for another tenant
-Projection = Callable[[RecordColumns], dict[str, pl.Series] | None]
 
 
 class TopicFormats:
@@ -102,8 +100,9 @@ class TopicFormats:
         records = with_schema_prefixes(records, of_keys=of_keys, of_values=of_values)
         ids: SchemaIds = set()
         if of_values:
-            ids = _by_origin(topic, records) or in_topic(topic, schema_ids(records))
-            ids |= in_topic(topic, schema_guids(records))
+            by_origin = _by_origin(topic, records)  # It has all ids or none, but no GUIDs.
+            others = (schema for schema in schema_ids(records) if not by_origin or isinstance(schema, str))
+            ids = by_origin | in_topic(topic, others)
         if of_keys:
             named = map(schema_in, records.keys.drop_nulls().unique().to_list())
             ids |= in_topic(topic, (schema_id for schema_id in named if schema_id is not None))
@@ -202,45 +201,49 @@ class TopicFormats:
         if (rows := row_format(value.type)) is not None:
             return rows.decoder(self.payload_reader(topic, form, rows))
         if form in REGISTRY_FORMATS:
+            from moldau.streams.columnar.class_schemas import struct_decoder
+
+            registry = self.registry.of_topic(topic)
             mirror = StructMirror(value.type, is_read=True)
-            read = mirror.reader(self.registry.of_topic(topic).reader(REGISTRY_FORMATS[form], mirror.struct))
-            return RecordDecoder(read, self._avro(topic, value, None) if form == "avro" else None)
+            read = mirror.reader(registry.reader(REGISTRY_FORMATS[form], mirror.struct))
+            return RecordDecoder(read, struct_decoder(value, registry, REGISTRY_FORMATS[form]))
         if form == JSON:
             return ValueSerde(value, is_external=True)
         decoder = msgspec.msgpack.Decoder(described(value.decoded_type), dec_hook=read_typed)
         return RecordDecoder(partial(_from_msgpack, decoder.decode))
 
-    def projection(self, root: Step) -> Projection:
-        """Return a function that decodes only the needed columns of a source.
+    def projection(self, root: Step) -> Callable[[RecordColumns], Projection | None]:
+        """Return a function that gives the reader of a source's needed columns for a batch.
 
-        The function returns None if whole values must be decoded. It loads Numba only for a batch that can use it.
+        The function returns None if whole values are needed or are faster. It loads Numba only for a batch that can use
+        it.
         """
-        built = cache(partial(self._projection, root))
-        return lambda records: built()(records) if records.is_from_kernels or len(records) >= KERNEL_RECORDS else None
-
-    def _projection(self, root: Step) -> Projection:
-        """Build the decoder of a source's needed columns for its format."""
         assert isinstance(root.what, SourceNode)
-        if root.what.changes:
-            return lambda _: None
-        needed = needed_fields(root)
+        built = cache(partial(self._projection, root))
+        is_binary = root.what.format in ("avro", "protobuf")
+        if row_format(root.value.type) is not None and root.what.format == JSON:
+            least = 1
+        else:
+            least = KERNEL_RECORDS if is_binary else SPANS_MIN
+        # For values in a list, a higher limit spares small tests the compilation of the JSON kernel.
+        least_listed = least if is_binary else ROWS_MIN
+        return lambda records: built() if len(records) >= (least if records.is_from_kernels else least_listed) else None
+
+    def _projection(self, root: Step) -> Projection | None:
+        """Build the decoder of a source's needed columns for its format."""
+        source = root.what
+        assert isinstance(source, SourceNode)
+        if source.changes or source.format not in (JSON, *REGISTRY_FORMATS) or (needed := needed_fields(root)) is None:
+            return None
+        registry = None if source.format == JSON else self.registry.of_topic(source.topic)
         if (rows := row_format(root.value.type)) is not None:
-            is_json = root.what.format == JSON and not rows.key_columns
-            return rows.json_projection(needed) if is_json and needed is not None else lambda _: None
-        if root.what.format == JSON and (json := projection_of(root)):
-            return lambda records: (
-                None if len(records) < SPANS_MIN or (spans := records.spans) is None else json.read(spans)
-            )
-        is_avro = root.what.format == "avro"
-        if is_avro and needed is not None and (avro := self._avro(root.what.topic, root.value, needed)):
-            return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)
-        return lambda _: None
+            decoder = cast(ProjectingDecoder, rows.decoder(json_payload))
+            return None if rows.key_columns else decoder.projection(needed, registry)
+        if registry is None:
+            return projection_of(root)
+        from moldau.streams.columnar.class_schemas import class_projection
 
-    def _avro(self, topic: str, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
-        """Return a columnar Avro reader for the fields `needed`, or None if the type is not supported."""
-        from moldau.streams.columnar.avro_projection import avro_projection
-
-        return avro_projection(value.type, needed, self.registry.of_topic(topic).avro_type) if value.is_struct else None
+        return class_projection(root, needed, registry, REGISTRY_FORMATS[source.format])
 
 
 def keys_may_have_schemas(source: SourceNode | TableSource) -> bool:

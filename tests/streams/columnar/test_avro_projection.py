@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Callable
-from datetime import UTC, date, datetime, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from random import Random
 from typing import Annotated, Any, Literal, NamedTuple
@@ -15,13 +15,16 @@ import fastavro
 import msgspec
 import pytest
 
+from moldau.serialization.errors import InvalidData
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.structs.readers import struct_reader
-from moldau.serialization.wire_format import prefix
-from moldau.streams.columnar.avro_projection import avro_projection
+from moldau.serialization.wire_format import prefix, schema_in
+from moldau.streams.columnar import schema_projection
+from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.records import RecordColumns, from_lists
-from moldau.streams.columnar.serde import schema_id
+from moldau.streams.columnar.schema_projection import SchemaProjection, binary_projection, to_structs
 from moldau.streams.columnar.value_decoders import schema_ids
+from moldau.streams.dsl.values.schema import value_type
 from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("avro_projection", test=60, prove=6000, piece=150)
@@ -95,16 +98,16 @@ DEFAULTS = [(int, -5), (str, "é"), (float, 0.25), (bool, True), (bytes, b"\xff"
 COLUMNS = (int, float, bool, str, bytes, datetime)
 
 
-def _records(values: list[bytes]) -> RecordColumns:
+def records_of(values: list[bytes]) -> RecordColumns:
     return from_lists([None] * len(values), values, [0] * len(values), range(len(values)))
 
 
-def _stored(schema: Any) -> Any:
+def stored(schema: Any) -> Any:
     """A schema without logical types, so that fastavro writes the values as they are."""
     return json.loads(json.dumps(schema).replace("logicalType", "plainType"))
 
 
-def _damaged(random: Random, data: bytes) -> bytes:
+def damaged(random: Random, data: bytes) -> bytes:
     at = random.randrange(len(data))
     octets = random.choice([b"", b"\0", b"\1", b"\2", b"\x80", b"\xed\xa0", b"\xff" * 9, random.randbytes(1)])
     return data[:at] + octets + data[at + random.choice([0, 1, 1, 1, len(octets), len(data)]) :]
@@ -129,7 +132,7 @@ def compare(seed: int) -> None:
         written = [{"name": name, "type": branches.get(name, kinds[name].schema)} for name in order]
         schema = {"type": "record", "name": "Writer", "fields": written}
         schemas[number] = AvroSchema(json.dumps(schema))
-        parsed = fastavro.parse_schema(_stored(schema))
+        parsed = fastavro.parse_schema(stored(schema))
         for _ in range(3):
             row = {
                 name: None if name in nullable and random.random() < 0.4 else kinds[name].make(random) for name in order
@@ -139,27 +142,45 @@ def compare(seed: int) -> None:
     random.shuffle(values)
 
     readers = {prefix(number): struct_reader(schema, reader) for number, schema in schemas.items()}
-    writers = {number: schema.type for number, schema in schemas.items()}.get
-    needed = ["added", *(name for name, kind in types.items() if kind in COLUMNS and random.random() < 0.7)]
-    projection, whole = avro_projection(reader, needed, writers), avro_projection(reader, None, writers)
-    assert projection is not None
-    assert not fits or projection.read(_records(values)) is not None
-    for batch in (values, *([values[0], _damaged(random, random.choice(values)), values[1]] for _ in range(12))):
-        records = _records(batch)
-        assert schema_ids(records) == {schema_id(each) for each in batch} - {None}
-        columns, rows = projection.read(records), whole and whole.rows(records)
+    value = value_type(reader)
+
+    def schema_of(data: bytes) -> Any:
+        if schema_in(data) not in schemas:
+            raise InvalidData("unknown")
+        return schemas[schema_in(data)]
+
+    def projection_of(names: Any) -> SchemaProjection:
+        columns = {name: value.schema[name] for name in names}
+        return SchemaProjection(schema_of, lambda schema, _: binary_projection(schema.type, reader, columns))
+
+    scalars = (*COLUMNS, date, UUID, Decimal, Literal["a", "bc"])
+    needed = ["added", *(name for name, kind in types.items() if kind in scalars and random.random() < 0.7)]
+    needed += [f"{name}.{inner}" for name, kind in types.items() if kind is Point for inner in "xz"]
+    projection = projection_of(needed)
+    whole = projection_of(value.schema) if all(kind in COLUMNS for kind in types.values()) else None
+    assert not fits or projection.read(records_of(values).all_spans()) is not None
+    for batch in (values, *([values[0], damaged(random, random.choice(values)), values[1]] for _ in range(12))):
+        records = records_of(batch)
+        assert schema_ids(records) == set(map(schema_in, batch)) - {None}
+        columns = projection.read(records.all_spans())
+        rows = whole and to_structs(whole, reader, records)
         if columns is None and rows is None:
             continue
-        expected = [readers[each[:5]](each, 5) for each in batch]
+        expected = [readers[data[:5]](data, 5) for data in batch]
         assert rows is None or repr(rows) == repr(expected)
-        for name, column in (columns or {}).items():
-            found = [each.replace(tzinfo=UTC) if isinstance(each, datetime) else each for each in column.to_list()]
-            assert repr(found) == repr([getattr(each, name) for each in expected])
+        assert_same_columns(columns or {}, expected, value)
+
+
+def assert_same_columns(columns: Any, rows: list[Any], value: Any) -> None:
+    for name, column in columns.items():
+        expected = field_column(name, rows, value)
+        assert (column.name, column.dtype, repr(column.to_list())) == (name, expected.dtype, repr(expected.to_list()))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_columns_equal_whole_values_also_for_damaged_data(first: int) -> None:
+def test_columns_equal_whole_values_also_for_damaged_data(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(schema_projection, "_GROUP_RECORDS", 1)
     SEEDS.run(first, compare)
 
 
@@ -175,6 +196,6 @@ def test_columns_equal_whole_values_also_for_damaged_data(first: int) -> None:
 )
 def test_the_work_for_a_value_is_bounded(kind: Any, payload: bytes, accepted: bool) -> None:
     schema = AvroSchema(json.dumps({"type": "record", "name": "R", "fields": [{"name": "skipped", "type": kind}]}))
-    projection = avro_projection(msgspec.defstruct("Reader", []), [], lambda _: schema.type)
+    projection = binary_projection(schema.type, msgspec.defstruct("Reader", []), {})
     assert projection is not None
-    assert (projection.read(_records([prefix(1) + payload])) is not None) == accepted
+    assert (projection.read(records_of([payload]).all_spans()) is not None) == accepted

@@ -208,7 +208,7 @@ WIDE_GOOD = (
 
 def is_read_as_by_msgspec(line: bytes) -> bool:
     """Whether the line is taken. If it is, its columns must be right."""
-    column = wide_projection()._parse(spans(line))
+    column, _ = wide_projection()._parse(spans(line)) or (None, None)
     if column is not None:
         row = msgspec.json.decode(line, type=Wide)
         assert [column(name)[0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]
@@ -297,7 +297,8 @@ def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> N
             ["é€😀".encode(), bytes([rng.choice(edges[7:]), *rng.choices(edges[:7], k=rng.randint(1, 3))])]
         )
         line = b'{"number":%s,"a_name_longer_than_a_pattern":"%s"}' % (number, b"a" * rng.randrange(40) + odd)
-        if (column := found._parsers[0]._parse(spans(line))) is not None:
+        if (parsed := found._parsers[0]._parse(spans(line))) is not None:
+            column, _ = parsed
             assert Note(*(column(name)[0] for name in Note.__struct_fields__)) == msgspec.json.decode(line, type=Note)
             taken += 1
     assert taken > 150

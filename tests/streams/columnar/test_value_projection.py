@@ -4,8 +4,9 @@ import json
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 from decimal import Decimal
+from enum import Enum
 from random import Random
-from typing import Annotated
+from typing import Annotated, Literal
 from uuid import UUID
 
 import msgspec
@@ -38,6 +39,21 @@ class Data:
     day: date = date(2020, 1, 1)
 
 
+class Name(Enum):
+    A = "a"
+
+
+class Inner(msgspec.Struct):
+    x: int
+    data: Data | None = None
+
+
+class Outer(msgspec.Struct):
+    name: Name | None
+    inner: Inner | None = msgspec.field(default_factory=lambda: Inner(9))
+    tags: list[Literal["a"]] = []
+
+
 # The first JSON text of each field is the usual one.
 TEXTS = {
     "price": ['"1.50"', "1.5", "7", '"-0.0"', '"007"', '"1.005"', '"1e2"', '"NaN"', '"."', '"1\\n"', f'"{"9" * 37}"'],
@@ -45,6 +61,14 @@ TEXTS = {
     "id": ['"6f9619ff-8b86-d011-b42d-00c04fc964ff"', '"6F9619FF8B86D011B42D00C04FC964FF"'],
     "name": ['"a"', '"\\u00e9\\""', '"é"'],
     "size": ["5", "-5", "5.0", "0.1", str((1 << 53) + 1), str(1 << 63)],
+    "inner": [
+        '{"x":1,"data":{"name":"n","day":"2024-01-01","size":2,"price":"1.5"}}',
+        '{"x":-2}',
+        '{"x":"1"}',
+        '{"x":1,"data":{"name":"n","day":1}}',
+        "{}",
+    ],
+    "tags": ['["a"]', "[]", '["b"]'],
     "known": ["true", "false"],
 }
 ANY_FIELD = ["null", '""', "1", "true", "[1]", None]
@@ -62,6 +86,8 @@ def random_object(dice):
         (Exact, ["price", "day", "id", "name"]),
         (Exact, ["name"]),
         (Data, ["price", "size", "name", "day"]),
+        (Outer, ["name", "inner.x", "inner.data.size", "inner.data.price"]),
+        (Outer, ["name"]),
         (dict, ["name", col("size", int), col("known", bool)]),
         (dict, [col("size", float)]),
     ],

@@ -20,7 +20,7 @@ from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated
 
 _SECOND: Final = 1_000_000_000
 _WRAPPED: Final = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
-_WRAPPERS: Final = frozenset(f"google.protobuf.{name}Value" for name in _WRAPPED)
+WRAPPERS: Final = frozenset(f"google.protobuf.{name}Value" for name in _WRAPPED)
 _JSON_TYPES: Final = frozenset(f"google.protobuf.{name}" for name in ("Struct", "Value", "ListValue"))
 _REALS: Final = (FieldDescriptor.CPPTYPE_DOUBLE, FieldDescriptor.CPPTYPE_FLOAT)
 
@@ -40,9 +40,14 @@ _LOADERS: Final[dict[str, Conversion]] = {
     "google.type.Date": lambda day: date(day.year, day.month, day.day),
     "google.type.TimeOfDay": _load_time,
     "confluent.type.Decimal": lambda number: values.decimal_of(number.value, number.scale),
-    **dict.fromkeys(_WRAPPERS, attrgetter("value")),
+    **dict.fromkeys(WRAPPERS, attrgetter("value")),
     **dict.fromkeys(_JSON_TYPES, json_format.MessageToDict),
 }
+
+
+def has_python_class(descriptor: Any) -> bool:
+    """Return whether a message type is read as a single value, such as a datetime, and not as a dict of its fields."""
+    return descriptor.full_name in _LOADERS
 
 
 class TypedMessageReader:
@@ -265,7 +270,7 @@ def _well_known_fields(name: str, value: Any) -> dict[str, Any]:
             scale = values.scale_of(number)
             unscaled = values.twos_complement(values.unscaled_of(number, scale))
             return {"value": unscaled, "precision": len(number.as_tuple().digits), "scale": scale}
-        case _ if name in _WRAPPERS:
+        case _ if name in WRAPPERS:
             return {"value": value}
     raise ValueError(f"expected {_WANTED.get(name, f'a dict with the fields of {name}')}, got {excerpt(repr(value))}")
 

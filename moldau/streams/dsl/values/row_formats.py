@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from moldau.worker.class_fields import ROW_FORMAT
 
 if TYPE_CHECKING:
-    import polars as pl
     from msgspec import inspect as mi
 
     from moldau.serialization.changes.cell_rules import CellRule, Output
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
+    from moldau.serialization.structs.registry import StructRegistry
+    from moldau.streams.columnar.projection import Projection
     from moldau.streams.columnar.records import RecordColumns
 
 
@@ -31,6 +32,13 @@ class ValueDecoder(Protocol):
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
         """Decode the values. Raise Broken if one is invalid."""
+
+
+class ProjectingDecoder(ValueDecoder, Protocol):
+    """The decoder of a `RowFormat`, which can also read columns."""
+
+    def projection(self, needed: Sequence[str], registry: StructRegistry | None) -> Projection | None:
+        """Return a reader of only the `needed` fields, if possible. Without a registry, the values are plain JSON."""
 
 
 class RowFormat(Protocol):
@@ -69,12 +77,6 @@ class RowFormat(Protocol):
         """
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
-
-    def json_projection(self, needed: Sequence[str]) -> Callable[[RecordColumns], dict[str, pl.Series] | None]:
-        """Return a function that reads only the `needed` fields of JSON records, as columns.
-
-        The function returns None if whole values must be decoded instead.
-        """
 
     def captured_types(self) -> Mapping[str, mi.Type]:
         """Return the required types of a change event's columns. Convert the columns before calling `row()`."""

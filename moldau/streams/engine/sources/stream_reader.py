@@ -24,7 +24,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import frame_of, take_rows
 from moldau.streams.columnar.json_cells import ROWS_MIN
-from moldau.streams.columnar.projection import passes_json
+from moldau.streams.columnar.projection import Columns, passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.captured_tables import captured_row
@@ -49,6 +49,7 @@ from moldau.streams.engine.owners import Owners, owner_at, runs
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds, without
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
 from moldau.streams.engine.sources.formatted_rows import AppendedRows, RowsWithKeys
+from moldau.streams.engine.sources.projected_records import project
 from moldau.streams.engine.sources.source_records import PlainRecords, RecordConverter
 from moldau.streams.engine.stream_time import StreamTime, Timestamps
 from moldau.streams.engine.subtopology import Subtopology
@@ -98,9 +99,8 @@ class StreamReader:
             offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
             headers = None if records.headers is None else records.headers[at]
             partition = owner_at(owners, at)
-            return OriginalRecord(
-                self._topic, partition, offset, records.keys[at], records.values[at], timestamp, headers
-            )
+            (value,) = records.values_at([at])
+            return OriginalRecord(self._topic, partition, offset, records.keys[at], value, timestamp, headers)
 
         def reject(at: int, error: Exception) -> None:
             self.flow.policy.fail(original(at), error)
@@ -138,7 +138,7 @@ class StreamReader:
 
     def _batch(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         """Decode records in the fastest way that works. For a large batch, note why that was not by column."""
-        if batch := self._projected(owners, records):
+        if batch := self._projected(owners, records, rejections):
             reason = ""
         elif batch := self._decoded(owners, records):
             reason = "builds an object for each value"
@@ -164,11 +164,38 @@ class StreamReader:
             policy.remember(REPEATED, (self._topic, partition, int(records.offsets[rows[-1]])))
         return without(records, list(kinds))
 
-    def _projected(self, owners: Owners, records: RecordColumns) -> ColumnBatch | None:
+    def _projected(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         """Decode only the needed columns into a batch. Return None if whole values must be decoded."""
-        columns = {} if isinstance(self._converter, TableChanges) else self._projection(records)
-        if columns is None:
+        if isinstance(self._converter, TableChanges):
+            return self._batch_of_columns(owners, records, {})
+        if (projection := self._projection(records)) is None:
             return None
+        if self.flow.root.is_table and records.all_spans().sizes.min() < 0:
+            return None
+        if (projected := project(records.all_spans(), projection, self._format, self.flow.root.value)) is None:
+            return None
+        if (kept := projected.kept) is None:
+            return self._batch_of_columns(owners, records, projected.columns)
+        if projected.errors and not self.flow.policy.source.tolerant:  # The stream time must not advance.
+            return None
+        owners = owners if isinstance(owners, int) else owners[kept]
+        if batch := self._batch_of_columns(owners, records.only(kept), projected.columns):
+            for place, error in projected.errors.items():
+                rejections.fail(place, error)
+            projected.errors.clear()  # Their tracebacks would keep the batch alive in a reference cycle.
+            self._skip_nulls(projected.nulls, rejections)
+            batch.frame = batch.frame.with_columns(pl.Series(ORIGIN, kept, dtype=pl.UInt32))
+        return batch
+
+    def _skip_nulls(self, places: list[int], rejections: DroppedRecords) -> None:
+        """Pass null values to the outputs that want tombstones, or else count them as dropped."""
+        if self._tombstone_sinks:
+            self.flow.sinks.hold_tombstones(self._tombstone_sinks, places)
+        else:
+            rejections.count(NULL_VALUE, places)
+
+    def _batch_of_columns(self, owners: Owners, records: RecordColumns, columns: Columns) -> ColumnBatch | None:
+        """Build a batch whose values are decoded on demand. Return None if a timestamp is invalid."""
         timestamps = records.timestamps
         if isinstance(self._field, str | ComputedField):
             times = columns[self._field] if isinstance(self._field, str) else self._field.of_columns(columns)
@@ -219,10 +246,7 @@ class StreamReader:
             places.append(place)
         if self._computed and rows:
             rows, places, times = _with_computed_times(self._computed, rows, places, rejections)
-        if self._tombstone_sinks:
-            self.flow.sinks.hold_tombstones(self._tombstone_sinks, nulls)
-        else:
-            rejections.count(NULL_VALUE, nulls)
+        self._skip_nulls(nulls, rejections)
         if not rows:
             return None
         kept = owners if isinstance(owners, int) else owners[places]

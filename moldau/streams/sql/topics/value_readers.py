@@ -44,7 +44,7 @@ OnRounding = Callable[[], None] | None
 INT64 = range(-(1 << 63), 1 << 63)
 
 _BITS = {"tinyint": 8, "smallint": 16, "integer": 32}
-_ENCODED = {*TIME_UNITS, "Decimal", "VariableScaleDecimal", "bytes"}
+ENCODED = {*TIME_UNITS, "Decimal", "VariableScaleDecimal", "bytes"}
 _UNCONVERTED = {"varchar": str, "boolean": bool, "double": float}
 _CELL_KINDS = {"varchar": rules.TEXT, "boolean": rules.BOOL, "uuid": rules.UUID, "date": rules.TIME}
 _UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
@@ -97,11 +97,11 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding) ->
         bounds = integer_range(kind)
         low, high = bounds.start, bounds.stop
         return lambda value, types: (
-            value if type(value) is int and low <= value < high and types.name not in _ENCODED else read(value, types)
+            value if type(value) is int and low <= value < high and types.name not in ENCODED else read(value, types)
         )
     if (cls := _UNCONVERTED.get(kind.id)) is None:
         return read
-    return lambda value, types: value if type(value) is cls and types.name not in _ENCODED else read(value, types)
+    return lambda value, types: value if type(value) is cls and types.name not in ENCODED else read(value, types)
 
 
 def narrowed_rule(kind: DuckDBPyType, rule: rules.CellRule) -> rules.CellRule:
@@ -184,7 +184,7 @@ def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnT
     if value is None:
         return None
     try:
-        return convert(key_part(types, value) if types.name in _ENCODED else value)
+        return convert(key_part(types, value) if types.name in ENCODED else value)
     except UNREADABLE as error:
         reason = f": {error}" if type(error) is ValueError else ""
         raise ValueError(f"{_shown(value)} does not fit {kind}{reason}") from None

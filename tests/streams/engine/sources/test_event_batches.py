@@ -350,7 +350,7 @@ def test_the_avro_kernel_rejects_values_that_its_json_would_lose(kind: Any, valu
     schema_id, registry = client.register("rows", dump_json(schema).decode()), StructRegistry(memory_cache(client))
     registry.fetch({schema_id})
     fastavro.schemaless_writer(buffer := io.BytesIO(), schema, {"a": value})
-    writer = registry.avro_type(schema_id)
+    writer = registry.cache.schema(schema_id).parsed.type
     assert writer is not None
     with pytest.raises(ValueError, match="cannot be converted"):
         avro_as_json(writer, lines_of(binary([schema_id.to_bytes(5) + buffer.getvalue()])), ((),), ())

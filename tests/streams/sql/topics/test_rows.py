@@ -14,6 +14,7 @@ from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.payloads import json_payload
 from moldau.streams.columnar.records import RecordColumns, ValueSpans
 from moldau.streams.sql.syntax.dialect import parse
+from moldau.streams.sql.topics.column_projection import ColumnProjection
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.topics.value_readers import value_reader
 from moldau.streams.sql.values.scalars import Scalars
@@ -136,7 +137,8 @@ def test_batches_are_read_like_single_values(names, required):
         zero = np.zeros(1, int)
         spans = ValueSpans(np.frombuffer(bytearray(value + b"\n"), np.uint8), zero, zero + len(value))
         records = RecordColumns(pl.Series([None], dtype=pl.Binary), spans, zero, zero)
-        columns, batch = rows.json_projection(list(names))(records), rows.decoder(json_payload).decode_batch(records)
+        columns = ColumnProjection(rows, list(names)).read(spans)
+        batch = rows.decoder(json_payload).decode_batch(records)
         for found in filter(None, [batch, columns and rows.value.from_columns(columns)]):
             assert found == [rows.row(json_payload(value))], value
             accepted += 1
