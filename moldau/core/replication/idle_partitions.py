@@ -36,13 +36,15 @@ class IdleResult(PartitionData):
 class IdlePartitions:
     """Holds the idle partitions of one connection's latest Fetch. It implements `FetchWaiter`."""
 
-    __slots__ = ("_budget", "_conditions", "_watched", "on_changed", "results")
+    __slots__ = ("_budget", "_conditions", "_watched", "is_busy", "on_changed", "results")
 
     def __init__(self, budget: IdleResultBudget) -> None:
         self._budget = budget
         self._conditions: Hashable = None
         self._watched: dict[LocalReplica, tuple[TopicKey, FetchPartition]] = {}
         self.results: dict[TopicKey, dict[FetchPartition, IdleResult]] = {}  # read-only for callers
+        # Whether most partitions had records at the last read. New results would then be dropped without being used.
+        self.is_busy = False
         # Set while a fetch waits for these partitions. No other fetch may use them during that time.
         self.on_changed: Callable[[LocalReplica, FetchPartition], None] | None = None
 

@@ -167,3 +167,15 @@ def test_only_a_changed_partition_is_read_although_the_order_changes(monkeypatch
     connection.rig.settle()
     assert b"news" in (connection.responses[-1] or b"")
     assert read == [partitions[3]]
+
+
+def test_nothing_is_remembered_right_after_most_partitions_had_records() -> None:
+    connection = Connection(100)
+    for partition in connection.partitions:
+        partition.append(make_batch())
+    connection.rig.settle()
+    connection.fetch(request_for(connection.partitions, lambda _: 0), 15)
+    connection.fetch(request_for(connection.partitions, lambda partition: partition.high_watermark), 15)
+    assert connection.budget.free == 100
+    connection.time_out()
+    assert connection.budget.free == 100 - len(connection.partitions)

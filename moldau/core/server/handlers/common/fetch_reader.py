@@ -93,6 +93,7 @@ class FetchReader:
     """Reads the partitions of a Fetch request once, and builds the response."""
 
     __slots__ = (
+        "_busy_count",
         "_bytes_max",
         "_idle_count",
         "_max_wait_ms",
@@ -129,6 +130,7 @@ class FetchReader:
         self.partitions: dict[LocalReplica, FetchPartition] = {}
         self.idle: IdlePartitions | None = None
         self._idle_count = 0  # how many results of `idle` this read has used or added
+        self._busy_count = 0  # how many partitions have returned records
         self.size = 0
         self.syncing = False  # whether a partition has records that become readable after a sync or a download
         self.enough = False
@@ -157,6 +159,8 @@ class FetchReader:
             else:
                 failed |= self._read_topic(topic, hosted, unknown)
                 allowed.append(topic)
+        if self.idle is not None:
+            self.idle.is_busy = 2 * self._busy_count > len(self.partitions) + self._idle_count
         if self.idle is not None and len(self.idle) > self._idle_count:
             self.idle.keep_only((topic.topic or topic.topic_id, part) for topic in allowed for part in topic.partitions)
         self._add_last(unknown)
@@ -285,6 +289,7 @@ class FetchReader:
                 answer = self.read_partition(partition, part)
                 if (
                     idle is not None
+                    and not idle.is_busy
                     and self._is_idle(partition, part, answer)
                     and idle.add(key, partition, part, answer)
                 ):
@@ -389,6 +394,7 @@ class FetchReader:
             return partition_error(partition.index, records.code)
         answer.records = records
         self.size += len(records)
+        self._busy_count += 1
         return answer
 
     def _may_be_remote(self, partition: LocalReplica, offset: int) -> bool:
