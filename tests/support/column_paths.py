@@ -12,6 +12,8 @@ _THRESHOLDS = {
     "_ROWS_MIN": ("columnar.json_encoder",),
     "_KEYS_MIN": ("columnar.keys",),
     "SPANS_MIN": ("columnar.binary", "columnar.records"),
+    "VIEWS_MIN": ("columnar.binary",),
+    "KERNEL_ROWS": ("state.row_pages",),
     "COLUMN_MIN": ("state.keyed_store", "state.packed_map"),
     "GARBAGE_MIN": ("state.packed_map",),
     "PAGE_BYTES": ("state.row_index",),

@@ -10,8 +10,8 @@ The sizes are i32 and the integers are i64, both little-endian. The first byte i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cache, lru_cache
-from itertools import chain
+from functools import cache, lru_cache, reduce
+from itertools import accumulate, chain
 from struct import Struct
 from typing import Any, NamedTuple
 
@@ -25,7 +25,10 @@ from moldau.streams.columnar.grouping import few_groups, find_groups
 from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans, arrow_column, load_kernels
 
 Flags = npt.NDArray[np.bool_]
+ByteStrings = Sequence[bytes | None] | ValueSpans
+VIEWS_MIN = 256  # Fewer values than this are converted faster as Python objects than as Arrow's views.
 _NULL = pl.Series([None], dtype=pl.Binary)
+_VIEWED_BYTES_MAX = (1 << 31) - 1  # the largest buffer that Arrow's views can address
 
 
 class Lists(NamedTuple):
@@ -104,17 +107,44 @@ def last_indexes(*columns: pl.Series | Numbers) -> Numbers:
     return lasts
 
 
-def spans_of(column: pl.Series) -> ValueSpans:
-    """Copy the values of a binary column into one buffer, without gaps."""
-    if len(column) < QUERY_ROWS:
-        return spans_of_list(column.to_list())
+def spans_of(column: pl.Series, prefix: bytes = b"", suffix: bytes = b"") -> ValueSpans:
+    """Copy the values of a binary column into one buffer, in order.
+
+    The `prefix` becomes a part of each value, and then no value may be null. The `suffix` lies between the values.
+    """
+    if len(column) < VIEWS_MIN or (kernels := load_kernels("span_kernels")) is None:
+        values = column.to_list()
+        if not prefix and not suffix:
+            return spans_of_list(values)
+        data, begins, sizes = spans_of_list([prefix + (value or b"") + suffix for value in values])
+        return ValueSpans(data, begins, np.where(are_null(column), -1, sizes - len(suffix)))
     # Rename the column, because Arrow does not allow NUL in a name.
-    array = column.rechunk().alias("").to_arrow(compat_level=pl.CompatLevel.oldest())
-    _, offsets, data = array.buffers()
-    ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(column) + 1]
-    return ValueSpans(
-        np.frombuffer(data or b"", np.uint8), ends[:-1].copy(), np.where(are_null(column), -1, np.diff(ends))
-    )
+    array = column.rechunk().alias("").to_arrow(compat_level=pl.CompatLevel.newest())
+    validity, view_buffer, *buffers = array.buffers()
+    rows = slice(array.offset, array.offset + len(column))
+    views = np.frombuffer(view_buffer, np.uint32).reshape(-1, 4)[rows]
+    sizes = views[:, 0].astype(np.int64)
+    size = int(sizes.sum())
+    if column.null_count():
+        sizes[np.unpackbits(np.frombuffer(validity, np.uint8), bitorder="little")[rows] == 0] = -1
+        size = int(sizes.sum()) + column.null_count()
+    distances = np.array([buffer.address if buffer else 0 for buffer in buffers], np.int64) - views.ctypes.data
+    data = np.empty(size + len(sizes) * (len(prefix) + len(suffix)), np.uint8)
+    begins = np.empty(len(sizes), np.int64)
+    kernels.read_views(views, views.view(np.uint8).ravel(), distances, sizes, prefix, suffix, data, begins)
+    return ValueSpans(data, begins, sizes + len(prefix) if prefix else sizes)
+
+
+def as_spans(values: ByteStrings) -> ValueSpans:
+    return values if isinstance(values, ValueSpans) else spans_of(binary(values))
+
+
+def as_list(values: ByteStrings) -> Sequence[bytes | None]:
+    return column_of(values).to_list() if isinstance(values, ValueSpans) else values
+
+
+def count_of(values: ByteStrings) -> int:
+    return len(values.sizes if isinstance(values, ValueSpans) else values)
 
 
 def spans_of_list(values: Sequence[bytes | None]) -> ValueSpans:
@@ -125,8 +155,7 @@ def spans_of_list(values: Sequence[bytes | None]) -> ValueSpans:
 
 def lines_of(column: pl.Series) -> ValueSpans:
     """Copy the values of a binary column into a buffer for the JSON kernels, with a line feed after each value."""
-    data, begins, _ = zipped(spans := spans_of(column), fixed_size(np.full(len(column), ord("\n"), np.uint8)))
-    return ValueSpans(data, begins, spans.sizes)
+    return spans_of(column, suffix=b"\n")
 
 
 def _adjacent(data: npt.NDArray[Any], sizes: Numbers) -> ValueSpans:
@@ -137,34 +166,34 @@ def _adjacent(data: npt.NDArray[Any], sizes: Numbers) -> ValueSpans:
 
 def fixed_size(numbers: npt.NDArray[Any]) -> ValueSpans:
     """Return the bytes of each item of an array."""
-    return _adjacent(numbers, np.full(len(numbers), numbers.itemsize))
+    begins = np.arange(0, numbers.nbytes, numbers.itemsize)
+    return ValueSpans(numbers.reshape(-1).view(np.uint8), begins, np.full(len(numbers), numbers.itemsize))
 
 
 def zipped(*parts: ValueSpans, target: Octets | None = None) -> ValueSpans:
     """Concatenate the values that have the same index, into a new buffer or into `target`. Null counts as empty."""
-    used = np.maximum([part.sizes for part in parts], 0)
-    result = _adjacent(np.empty(used.sum(), np.uint8) if target is None else target, used.sum(axis=0))
-    if len(result.sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
+    used = [np.maximum(part.sizes, 0) for part in parts]
+    sizes = reduce(np.add, used)
+    result = ValueSpans(np.empty(sizes.sum(), np.uint8) if target is None else target, sizes.cumsum() - sizes, sizes)
+    if len(sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
         rows = zip(*(part.to_list() for part in parts), strict=True)
         result.data.data[:] = b"".join(filter(None, chain.from_iterable(rows)))
     else:
-        for part, places in zip(parts, result.begins + used.cumsum(axis=0) - used, strict=True):
+        for part, places in zip(parts, accumulate(used[:-1], initial=result.begins), strict=True):
             kernels.scatter(*part, result.data, places)
     return result
 
 
 def column_of(spans: ValueSpans) -> pl.Series:
-    """Return the values as a binary column. If they are in order, it shares their buffer, which must not change."""
+    """Return the values as a binary column. It may share their buffer, which must not change."""
     data, begins, sizes = spans
-    if len(sizes) < QUERY_ROWS:
+    if len(sizes) < VIEWS_MIN or len(data) > _VIEWED_BYTES_MAX or (kernels := load_kernels("span_kernels")) is None:
         return binary(spans.to_list())
-    is_present, bounds = sizes >= 0, np.array([begins, begins + sizes]).T[sizes >= 0].ravel()
-    if not len(bounds) or (bounds[1:] < bounds[:-1]).any():
-        return spans.to_column()
     import pyarrow as pa
 
-    with_gaps = arrow_column(pa.large_binary(), np.ones(len(bounds) - 1, np.bool_), bounds, data)
-    return taken(with_gaps, np.where(is_present, 2 * is_present.cumsum() - 2, -1))
+    views = np.zeros((len(sizes), 4), np.uint32)
+    kernels.write_views(data, begins, sizes, views, views.view(np.uint8).ravel())
+    return arrow_column(pa.binary_view(), sizes >= 0, views, data)
 
 
 def pack(lengths: Numbers, items: pl.Series, *numbers: Numbers) -> ValueSpans:
@@ -185,7 +214,7 @@ def unpack(packed: ValueSpans, width: int = 0) -> Lists:
     """Decode the output of `pack`, with `width` integers per item. Null and an empty value give an empty list."""
     (data, begins, sizes), head = packed, _head(width)
     lengths = np.zeros(len(sizes), np.int64)
-    lengths[sizes > 0] = data[begins[sizes > 0, None] + np.arange(4)].view(">i4")[:, 0]
+    lengths[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, 4)).concatenated()[0].view(">i4")
     heads = ValueSpans(data, begins + 4, lengths * head.itemsize).concatenated()[0].view(head)
     sizes = heads["size"].astype(np.int64)
     bounds = np.concatenate([[0], np.maximum(sizes, 0).cumsum()])

@@ -18,10 +18,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count, repeat
 from operator import add
+from typing import cast
 
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, single, spans_of, spans_of_list
+from moldau.streams.columnar.binary import ByteStrings, as_list, binary, spans_of, spans_of_list
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
@@ -110,7 +111,7 @@ class KeyedStore:
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         """Do the same as `get_many` for a binary column."""
         if isinstance(self._map, PackedMap) and self._is_plain and len(keys) >= COLUMN_MIN:
-            return self._map.get_column(single(_VALUE + prefix) + keys)
+            return self._map.get_column(spans_of(keys, _VALUE + prefix))
         values = self.get_many(keys.to_list(), prefix)
         return spans_of_list(values) if len(values) < COLUMN_MIN else spans_of(binary(values))
 
@@ -118,7 +119,7 @@ class KeyedStore:
         """Do the same as `put_many` for a binary column."""
         is_bulk = self._is_plain and len(keys) >= COLUMN_MIN and values.sizes.max() < PIECE_BYTES
         if isinstance(self._map, PackedMap) and is_bulk:
-            self._map.put_column(single(_VALUE + prefix) + keys, values)
+            self._map.put_column(spans_of(keys, _VALUE + prefix), values)
         else:
             self.put_many(keys.to_list(), values.to_list(), prefix)
 
@@ -183,6 +184,11 @@ class KeyedStore:
 
     def take_changes(self) -> Changes:
         """Return the keys and values of the changelog records for the changes since the last call."""
+        keys, values = self.take_packed_changes()
+        return cast(Changes, (as_list(keys), as_list(values)))
+
+    def take_packed_changes(self) -> tuple[ByteStrings, ByteStrings]:
+        """Do the same as `take_changes` without copying. The result is valid until the store changes or commits."""
         return self._map.take_changes()
 
     def committed(self) -> None:

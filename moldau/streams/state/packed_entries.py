@@ -13,10 +13,10 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-import polars as pl
 
-from moldau.streams.columnar.binary import spans_of, zipped
-from moldau.streams.columnar.records import Numbers, ValueSpans
+from moldau.streams.columnar.binary import zipped
+from moldau.streams.columnar.hashes import hashes_of
+from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 
 _LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
@@ -39,9 +39,6 @@ class PackedEntries:
         # by the entry's number in 31 bits.
         self._slots = np.zeros(8, np.int64)
         self._keys = 0
-        # Caches the keys and the result of the last `find_many`, because a batch often writes the keys that it has just
-        # read. The cache is valid until a slot changes.
-        self._last: tuple[pl.Series, tuple[Numbers, Numbers, Numbers]] | None = None
         self.garbage_bytes = 0  # the memory of the deletions and the replaced entries since the last `compact`
         self._renew_views()
 
@@ -84,26 +81,18 @@ class PackedEntries:
             changes[key] = None if size < 0 else data[key_end : key_end + size].tobytes()
         return changes
 
-    def find_many(self, keys: pl.Series) -> tuple[Numbers, Numbers, Numbers]:
-        """Return the hash, the slot and the latest entry of each key."""
-        if self._last is not None and self._last[0].equals(keys):
-            return self._last[1]
-        codes, mask = np.fromiter(map(hash, keys.to_list()), np.int64, len(keys)) & _LOW, len(self._slots) - 1
-        places, open_ = codes & mask, np.arange(len(keys))
-        while len(open_):
-            slots = self._slots[places[open_]]
-            open_ = open_[(slots != 0) & (slots >> 31 != codes[open_])]
-            places[open_] = places[open_] + 1 & mask
-        entries = self._slots[places] & _LOW
-        is_other = (self.keys(entries) != keys).to_numpy() & (entries != 0)
-        for at in np.flatnonzero(is_other).tolist():  # another key has the same hash
-            places[at], entries[at] = self.find(keys[at])
-        self._last = keys, (codes, places, entries)
-        return codes, places, entries
+    def find_many(self, keys: ValueSpans) -> Numbers:
+        """Return the latest entry of each key."""
+        if (kernels := load_kernels("state_kernels")) is None:
+            return np.array([self.find(key or b"")[1] for key in keys.to_list()], np.int64)
+        latest = np.empty(len(keys.sizes), np.int64)
+        kernels.find_entries(self._slots, self.entries, self._data, *keys, hashes_of(keys), 0, latest)
+        return latest
 
-    def keys(self, entries: Numbers) -> pl.Series:
+    def keys(self, entries: Numbers) -> ValueSpans:
+        """Return the keys of entries. The result is valid only until the next change."""
         rows = self.entries.take(entries)
-        return ValueSpans(self._data, rows["begin"].copy(), rows["key"].astype(np.int64)).to_column()
+        return ValueSpans(self._data, rows["begin"].copy(), rows["key"].astype(np.int64))
 
     def values(self, entries: Numbers) -> ValueSpans:
         """Return the values of entries. The result is valid only until the next change."""
@@ -116,17 +105,14 @@ class PackedEntries:
         is_latest[previous[previous >= start] - start] = False
         return np.flatnonzero(is_latest) + start
 
-    def append(self, key: bytes, value: bytes | None, place: int, previous: int) -> None:
-        """Add an entry. None marks its key as deleted. `place` and `previous` are the result of `find`."""
-        slots = self._slots
+    def append(self, key: bytes, value: bytes | None) -> None:
+        """Add an entry. None marks its key as deleted."""
         entry, begin = self._grow(1, len(data := key + (value or b"")))
-        if self._slots is not slots:
-            place = self.find(key)[0]
+        place, previous = self.find(key)
         self._data_view[begin : self.size] = data
         size = -1 if value is None else len(value)
         _ONE_ENTRY.pack_into(self._entries_view, entry * _ENTRY_BYTES, begin, len(key), size, previous)
         self._slots_view[place] = (hash(key) & _LOW) << 31 | entry
-        self._last = None
         if value is None:
             self.garbage_bytes += _ENTRY_BYTES + len(key)
         if previous:
@@ -135,22 +121,23 @@ class PackedEntries:
         else:
             self._keys += 1
 
-    def append_many(self, keys: pl.Series, values: ValueSpans) -> None:
+    def append_many(self, keys: ValueSpans, values: ValueSpans) -> None:
         """Add an entry for each of the distinct keys."""
-        names = spans_of(keys)
-        first, begin = self._grow(len(keys), int(names.sizes.sum() + np.maximum(values.sizes, 0).sum()))
-        begins = zipped(names, values, target=self._data[begin : self.size]).begins
-        (codes, places, previous), rows = self.find_many(keys), self.entries[first : self.count]
-        rows["begin"], rows["key"], rows["value"], rows["previous"] = (
-            begin + begins,
-            names.sizes,
-            values.sizes,
-            previous,
-        )
-        slots, is_new = codes << 31 | np.arange(first, self.count), previous == 0
-        self._slots[places[~is_new]] = slots[~is_new]
-        self._place(slots[is_new], places[is_new])
-        garbage = np.append(previous[~is_new], first + np.flatnonzero(values.sizes < 0))
+        if (kernels := load_kernels("state_kernels")) is None:
+            for key, value in zip(keys.to_list(), values.to_list(), strict=True):
+                self.append(key or b"", value)
+            return
+        first, begin = self._grow(len(keys.sizes), int(keys.sizes.sum() + np.maximum(values.sizes, 0).sum()))
+        rows = self.entries[first : self.count]
+        rows["begin"] = begin + zipped(keys, values, target=self._data[begin : self.size]).begins
+        rows["key"] = keys.sizes
+        rows["value"] = values.sizes
+        previous = np.empty(len(rows), np.int64)
+        kernels.find_entries(self._slots, self.entries, self._data, *keys, hashes_of(keys), first, previous)
+        rows["previous"] = previous
+        replaced = previous[previous != 0]
+        self._keys += len(rows) - len(replaced)
+        garbage = np.append(replaced, first + np.flatnonzero(values.sizes < 0))
         self.garbage_bytes += int(_sizes(self.entries.take(garbage)).sum()) + len(garbage) * _ENTRY_BYTES
 
     def _grow(self, count: int, size: int) -> tuple[int, int]:
@@ -170,7 +157,7 @@ class PackedEntries:
 
     def _place(self, slots: Numbers, places: Numbers) -> None:
         """Put new keys into the first free slots at or after `places`."""
-        self._keys, self._last = self._keys + len(slots), None
+        self._keys += len(slots)
         while len(slots):
             is_free = self._slots[places] == 0
             self._slots[places[is_free]] = slots[is_free]
@@ -201,8 +188,9 @@ class PackedEntries:
                 rows,
             )
             self.count, self.size = self.count + len(rows), self.size + len(data)
-        self._data.resize(self.size, refcheck=False)
-        self.entries.resize(self.count, refcheck=False)
+        # Keep room for the garbage until the next compaction, because new memory costs a page fault for each page.
+        for array, used in (self.entries, self.count), (self._data, self.size):
+            array.resize(min(len(array), used + used // 2), refcheck=False)
         self._renew_views()
         self.garbage_bytes = 0
 

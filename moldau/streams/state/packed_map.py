@@ -17,11 +17,11 @@ from weakref import WeakSet
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, column_of, replaced, spans_of, taken
+from moldau.streams.columnar.binary import ByteStrings, as_spans, binary, column_of, replaced
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.ordered_map import Changes, Entry, Frames
+from moldau.streams.state.ordered_map import Entry, Frames
 from moldau.streams.state.packed_entries import PackedEntries
 from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
@@ -72,16 +72,17 @@ class PackedMap:
         return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(binary(keys)).to_list()
+        return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(as_spans(keys)).to_list()
 
-    def get_column(self, keys: pl.Series) -> ValueSpans:
+    def get_column(self, keys: ValueSpans) -> ValueSpans:
         self._pack()
-        entries = self._table.find_many(keys)[2]
+        entries = self._table.find_many(keys)
         data, ends = (stored := self._table.values(entries)).concatenated()
-        values, absent = ValueSpans(data, ends[:-1], stored.sizes), np.flatnonzero(entries == 0)
+        values = ValueSpans(data, ends[:-1], stored.sizes)
         if self._disk is None:
             return values
-        return replaced(values, absent, spans_of(binary(self._disk.get_many(taken(keys, absent).to_list()))))
+        absent = np.flatnonzero(entries == 0)
+        return replaced(values, absent, as_spans(self._disk.get_many(column_of(keys.taken(absent)).to_list())))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
         if value != self.get(key):
@@ -94,9 +95,9 @@ class PackedMap:
         if len(keys) < COLUMN_MIN:
             list(map(self.put, keys, values))
         else:
-            self.put_column(binary(keys), spans_of(binary(values)))
+            self.put_column(as_spans(keys), as_spans(values))
 
-    def put_column(self, keys: pl.Series, values: ValueSpans) -> None:
+    def put_column(self, keys: ValueSpans, values: ValueSpans) -> None:
         """Store a value for each of the distinct `keys`. Null deletes its key. Unchanged values are logged too."""
         with self.lock:
             self._pack()
@@ -121,9 +122,9 @@ class PackedMap:
         table = self._table
         if len(writes) < COLUMN_MIN:
             for key, value in writes.items():
-                table.append(key, value, *table.find(key))
+                table.append(key, value)
         else:
-            table.append_many(binary(list(writes)), spans_of(binary(list(writes.values()))))
+            table.append_many(as_spans(list(writes)), as_spans(list(writes.values())))
         return table.count
 
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
@@ -155,7 +156,8 @@ class PackedMap:
         """Sort the keys that were added since the last call, without blocking commits. Return all sorted runs."""
         with self.lock:
             index, count = self._index, self._table.count
-            keys = self._table.keys(index[1] + np.flatnonzero(self._table.entries["previous"][index[1] : count] == 0))
+            added = index[1] + np.flatnonzero(self._table.entries["previous"][index[1] : count] == 0)
+            keys = self._table.keys(added).to_column()
         runs = index[0].copy()
         while runs and len(runs[-1]) <= 2 * len(keys):
             keys = pl.concat([runs.pop(), keys])
@@ -165,8 +167,8 @@ class PackedMap:
                 self._index = runs, count
         return runs
 
-    def take_changes(self) -> Changes:
-        """Return the keys that were written since the last call, and their values."""
+    def take_changes(self) -> tuple[ByteStrings, ByteStrings]:
+        """Return the keys that were written since the last call, and their values. Use them before the next change."""
         if self._committed < self._taken or self._buffer.taken:
             self.committed()
         if self._taken == self._table.count:
@@ -181,7 +183,7 @@ class PackedMap:
             changes = table.changes_since(start)
             return list(changes), list(changes.values())
         entries = table.latest(start, table.count)
-        return table.keys(entries).to_list(), column_of(table.values(entries)).to_list()
+        return table.keys(entries), table.values(entries)
 
     def committed(self) -> None:
         """Make the changes from the last `take_changes` visible to queries, and free the memory of old values."""
@@ -232,7 +234,7 @@ class PackedMap:
         table = self._table
         if 1 < self._committed == table.count:
             entries = table.latest(1, table.count)
-            frames = self._frames(table, entries[table.keys(entries).arg_sort().to_numpy()])
+            frames = self._frames(table, entries[table.keys(entries).to_column().arg_sort().to_numpy()])
             self.open_disk().write(row for frame in frames for row in frame.iter_rows())
             with self.lock:
                 self._clear()
@@ -252,7 +254,7 @@ class PackedMap:
         for start in range(0, len(entries), step):
             with self.lock:
                 part = entries[start : start + step]
-                frame = pl.DataFrame({"key": table.keys(part), "value": table.values(part).to_column()})
+                frame = pl.DataFrame({"key": table.keys(part).to_column(), "value": table.values(part).to_column()})
             yield frame
 
     def close(self) -> None:

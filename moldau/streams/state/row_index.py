@@ -18,11 +18,11 @@ from zlib import crc32
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.binary import Flags, binary, first_indexes, fixed_size, numbered, pack, taken, unpack
+from moldau.streams.columnar.binary import Flags, binary, fixed_size, numbered, spans_of, taken, unpack
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, page_length, page_rows
+from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages, page_length, page_rows
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
 PAGE_BYTES, PAGE_ROWS = 1024, 2
@@ -156,13 +156,9 @@ class RowIndex:
         """
         bits = np.zeros(len(changes.counts), np.int64) if hashes is None else hashes & (1 << _BITS * depth) - 1
         firsts, numbers, stored = self._pages(names := _names(changes.keys, bits, depth), depth)
-        old, is_split = unpack(stored, 1), stored.sizes == 0
-        owners, rows = np.concatenate([old.owners, numbers]), pl.concat([old.items, changes.rows])
-        counts = np.concatenate([old.numbers[:, 0], np.zeros(len(numbers), np.int64)])
-        places = _places(owners, rows, len(numbers))
-        before, is_changed = counts[places], np.zeros(len(firsts), np.bool_)
-        counts[places] = np.where(is_split[numbers], 0, (before + changes.counts).clip(0, self.most))
-        is_changed[numbers[counts[places] != before]] = True
+        is_split = stored.sizes == 0
+        added = np.where(is_split[numbers], 0, changes.counts)
+        pages, lengths, before = edited_pages(stored, numbers, spans_of(changes.rows), added, self.most)
         if len(deeper := is_split[numbers].nonzero()[0]):
             below = changes.taken(deeper)
             before[deeper], is_emptied = self._apply(
@@ -172,32 +168,15 @@ class RowIndex:
             if len(parents := firsts[np.unique(numbers[deeper[is_emptied]])]):
                 parts = _names(taken(changes.keys, parents.repeat(_PARTS)), _parts(bits[parents], depth), depth + 1)
                 is_gone = self._store.get_column(parts, self._prefixes[depth + 1]).sizes < 0
-                is_changed[numbers[parents]] = is_gone.reshape(-1, _PARTS).all(axis=1)
-        if not is_changed.any():
-            return before, is_changed[numbers]
-        kept = ((counts > 0) & is_changed[owners]).nonzero()[0]
-        kept = kept[owners[kept].astype(np.min_scalar_type(len(firsts))).argsort(kind="stable")]
-        lengths = np.bincount(owners[kept], minlength=len(firsts))
-        pages = pack(lengths, taken(rows, kept), counts[kept])
-        is_large = (pages.sizes > PAGE_BYTES) & (lengths > PAGE_ROWS) & (depth < _DEPTH_MAX)
-        if len(at := kept[is_large[owners[kept]]]):
-            pages.sizes[is_large] = 0
-            moved = Changes(taken(changes.keys, firsts[owners[at]]), taken(rows, at), counts[at])
-            self._apply(moved, _hashes(moved.rows), depth + 1)
-        at = is_changed.nonzero()[0]
-        self._store.put_column(taken(names, firsts[at]), pages.taken(at), self._prefixes[depth])
-        return before, (is_changed & (lengths == 0))[numbers]
-
-
-def _places(pages: Numbers, rows: pl.Series, count: int) -> Numbers:
-    """Return, for each of the last `count` rows, the index of the first equal row of the same page."""
-    # First use hashes to exclude the rows that cannot equal any of the last `count` rows. That removes most rows, at a
-    # tenth of the cost of grouping them.
-    is_wanted = np.zeros(16 << count.bit_length(), np.bool_)
-    codes = (rows.to_frame().hash_rows().to_numpy().view(np.int64) ^ pages) & len(is_wanted) - 1
-    is_wanted[codes[-count:]] = True
-    (at,) = is_wanted[codes].nonzero()
-    return np.asarray(at[first_indexes(pages[at], taken(rows, at))[-count:]])
+                lengths[numbers[parents[is_gone.reshape(-1, _PARTS).all(axis=1)]]] = 0
+        if len(large := ((pages.sizes > PAGE_BYTES) & (lengths > PAGE_ROWS) & (depth < _DEPTH_MAX)).nonzero()[0]):
+            moved = unpack(pages.taken(large), 1)
+            keys = taken(changes.keys, firsts[large[moved.owners]])
+            self._apply(Changes(keys, moved.items, moved.numbers[:, 0]), _hashes(moved.items), depth + 1)
+            pages.sizes[large] = 0
+        if len(changed := (lengths >= 0).nonzero()[0]):
+            self._store.put_column(taken(names, firsts[changed]), pages.taken(changed), self._prefixes[depth])
+        return before, (lengths == 0)[numbers]
 
 
 def _hashes(rows: pl.Series) -> Numbers:

@@ -1,4 +1,4 @@
-"""Reads and edits a single page of a `RowIndex`, which is faster for few rows than decoding pages as columns.
+"""Reads and edits the pages of a `RowIndex`, singly or in batches.
 
 A page has the format of `columnar.binary.pack`, with one integer per item: the row's count. No row is null.
 """
@@ -7,10 +7,62 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from struct import Struct
+from typing import NamedTuple
+
+import numpy as np
+
+from moldau.streams.columnar.binary import spans_of_list
+from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 
 _LENGTH = Struct(">i")
 _HEAD = Struct("<iq")  # the size of a row, and its count
 EMPTY_PAGE = _LENGTH.pack(0)  # This page is never stored.
+KERNEL_ROWS = 64  # Fewer changes than this are not worth loading the compiled code.
+
+
+class EditedPages(NamedTuple):
+    """The result of `edited_pages`."""
+
+    pages: ValueSpans  # null for a page that is empty or unchanged
+    lengths: Numbers  # each page's number of rows, or -1 if it is unchanged
+    before: Numbers  # each row's earlier count
+
+
+def edited_pages(pages: ValueSpans, owners: Numbers, rows: ValueSpans, added: Numbers, most: int) -> EditedPages:
+    """Add to the counts of rows, which stay between 0 and `most`.
+
+    `owners` has the index of each row's page. The rows of one page must be distinct. A null page has no rows.
+    """
+    if len(owners) < KERNEL_ROWS or (kernels := load_kernels("state_kernels")) is None:
+        return _edited_in_python(pages, owners, rows, added, most)
+    count = len(pages.sizes)
+    size = int(np.maximum(pages.sizes, _LENGTH.size).sum() + rows.sizes.sum()) + len(owners) * _HEAD.size
+    results = ValueSpans(np.empty(size, np.uint8), np.empty(count, np.int64), np.empty(count, np.int64))
+    edited = EditedPages(results, np.empty(count, np.int64), np.empty(len(owners), np.int64))
+    order = owners.astype(np.min_scalar_type(count)).argsort(kind="stable")
+    edits = order, np.bincount(owners, minlength=count).cumsum(), added, edited.before
+    items = np.empty((int(pages.sizes.max(initial=0)) // _HEAD.size + len(owners), 3), np.int64)
+    kernels.edit_pages(tuple(pages), tuple(rows), edits, most, items, tuple(results), edited.lengths)
+    return edited
+
+
+def _edited_in_python(pages: ValueSpans, owners: Numbers, rows: ValueSpans, added: Numbers, most: int) -> EditedPages:
+    counts = [dict(page_rows(page or EMPTY_PAGE)) for page in pages.to_list()]
+    before = []
+    changed = set()
+    for owner, row, amount in zip(owners.tolist(), rows.to_list(), added.tolist(), strict=True):
+        before.append(count := counts[owner].get(row, 0))
+        counts[owner][row] = min(max(count + amount, 0), most)
+        if counts[owner][row] != count:
+            changed.add(owner)
+    results: list[bytes | None] = [None] * len(counts)
+    lengths = np.full(len(counts), -1)
+    for owner in changed:
+        kept = {row: count for row, count in counts[owner].items() if count}
+        lengths[owner] = len(kept)
+        if kept:
+            results[owner] = b"".join([_LENGTH.pack(len(kept)), *map(_HEAD.pack, map(len, kept), kept.values()), *kept])
+    return EditedPages(spans_of_list(results), lengths, np.array(before, np.int64))
 
 
 def page_length(page: bytes) -> int:

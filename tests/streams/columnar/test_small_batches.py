@@ -14,7 +14,7 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine import removed_rows
 from moldau.streams.operators.changes import RowChanges, change_columns
-from moldau.streams.state import row_index
+from moldau.streams.state import row_index, row_pages
 from moldau.streams.state.formats.metadata_format import metadata_prefixes
 from moldau.streams.state.keyed_store import KeyedStore
 from tests.support.scale import seed_range
@@ -123,6 +123,7 @@ def test_row_indexes(dice, monkeypatch):
 
     def applied(index, few_rows, changes):
         monkeypatch.setattr(row_index, "FEW_ROWS", few_rows)
+        monkeypatch.setattr(row_pages, "KERNEL_ROWS", 0 if index is general else 100)
         before = index.apply(changes).tolist()
         rows = sorted(row for columns in index.rows(wanted) for row in zip(*columns, strict=True))
         return before, rows, index.has_rows(wanted).tolist()

@@ -4,6 +4,7 @@ import random
 import threading
 import zlib
 
+import numpy as np
 import pytest
 
 from moldau.streams.columnar.binary import binary, spans_of
@@ -15,16 +16,25 @@ from moldau.streams.state.sorted_keys import SortedKeys
 from tests.support.scale import amount, seed_range
 
 
+def colliding_hash(key):
+    return zlib.crc32(key) % 199 * 7919
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", seed_range("store_seeds", test=2, prove=100))
-@pytest.mark.parametrize(("packed", "column_min"), [(False, 2), (True, 2), (True, 1000)])
-def test_a_store_equals_a_dict(packed, column_min, seed, limit, monkeypatch, tmp_path):
+@pytest.mark.parametrize(
+    ("packed", "column_min", "has_kernels"), [(False, 2, True), (True, 2, True), (True, 2, False), (True, 1000, True)]
+)
+def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
     for module in keyed_store, packed_map:
         monkeypatch.setattr(module, "COLUMN_MIN", column_min)
-    monkeypatch.setattr(packed_entries, "hash", lambda key: zlib.crc32(key) % 199 * 7919, raising=False)
+    monkeypatch.setattr(packed_entries, "hash", colliding_hash, raising=False)
+    monkeypatch.setattr(packed_entries, "hashes_of", lambda keys: np.fromiter(map(colliding_hash, keys.to_list()), int))
+    if not has_kernels:
+        monkeypatch.setattr(packed_entries, "load_kernels", lambda _: None)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
     monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
     monkeypatch.setattr(packed_map, "_PAGE_KEYS", 7)

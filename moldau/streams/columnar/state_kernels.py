@@ -1,0 +1,171 @@
+"""Numba kernels that look up and edit packed state. `state/packed_entries` and `state/row_pages` have the layouts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from llvmlite import ir  # type: ignore[import-untyped]
+from numba import types
+from numba.extending import intrinsic
+
+from moldau.streams.columnar.jit import byte_at, copy_bytes, prefetch, scanner, word_at
+
+_LOW = (1 << 31) - 1
+_GROUP_KEYS = 64  # The cache misses of this many lookups overlap.
+_LENGTH_BYTES = 4
+_HEAD_BYTES = 12
+
+
+def _call_hash(_typing: Any, _function: Any, _address: Any, _size: Any) -> Any:
+    """Define the intrinsic that calls the C function at an address with a pointer and a size."""
+
+    def generate(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        word = ir.IntType(64)
+        function = builder.inttoptr(arguments[0], ir.FunctionType(word, [word, word]).as_pointer())
+        return builder.call(function, arguments[1:])
+
+    return types.int64(types.int64, types.int64, types.int64), generate
+
+
+call_hash: Any = intrinsic(_call_hash)
+
+
+@scanner
+def hash_values(function: int, address: int, begins: Any, sizes: Any, hashes: Any) -> None:
+    """Compute Python's `hash` of the byte strings in the buffer at `address`, with the interpreter's own function."""
+    for index in range(len(begins)):
+        code = call_hash(function, address + begins[index], sizes[index]) if sizes[index] > 0 else 0
+        hashes[index] = -2 if code == -1 else code
+
+
+@scanner
+def _are_equal(ours: Any, at: int, theirs: Any, other: int, size: int) -> bool:
+    """Compare `size` bytes of two buffers, from the end, where similar rows and keys tend to differ."""
+    while size >= 8:
+        size -= 8
+        if word_at(ours, at + size) != word_at(theirs, other + size):
+            return False
+    while size > 0 and byte_at(ours, at + size - 1) == byte_at(theirs, other + size - 1):
+        size -= 1
+    return size == 0
+
+
+@scanner
+def find_entries(
+    slots: Any, entries: Any, data: Any, keys: Any, begins: Any, sizes: Any, hashes: Any, first: int, latest: Any
+) -> None:
+    """Fill `latest` with the latest entry of each key, or with 0.
+
+    Unless `first` is 0, the entries from that number on then become the keys' latest ones. They must exist already.
+    """
+    mask = len(slots) - 1
+    for start in range(0, len(hashes), _GROUP_KEYS):
+        stop = min(start + _GROUP_KEYS, len(hashes))
+        # These two loops have no dependent branches, so the CPU loads the memory of many keys at once.
+        for index in range(start, stop):
+            slot = slots[hashes[index] & mask]
+            latest[index] = (slot & _LOW) * (slot >> 31 == hashes[index] & _LOW)
+        for index in range(start, stop):
+            prefetch(data, entries[latest[index]].begin)
+        for index in range(start, stop):
+            code = hashes[index] & _LOW
+            at = code & mask
+            while slots[at]:
+                if slots[at] >> 31 == code:
+                    entry = entries[slots[at] & _LOW]
+                    if entry.key == sizes[index] and _are_equal(data, entry.begin, keys, begins[index], sizes[index]):
+                        break
+                at = at + 1 & mask
+            latest[index] = slots[at] & _LOW
+            if first:
+                slots[at] = code << 31 | first + index
+
+
+@scanner
+def _put_head(target: Any, to: int, size: int, count: int) -> None:
+    for at in range(4):
+        target[np.uint64(to + at)] = size >> 8 * at
+    for at in range(8):
+        target[np.uint64(to + 4 + at)] = count >> 8 * at
+
+
+@scanner
+def _read_page(data: Any, begin: int, size: int, items: Any) -> int:
+    """Write the position, the size and the count of each row of a page into `items`. Return the number of rows."""
+    length = 0
+    for at in range(min(size, _LENGTH_BYTES)):
+        length = length << 8 | byte_at(data, begin + at)
+    position = begin + _LENGTH_BYTES + length * _HEAD_BYTES
+    for item in range(length):
+        head = begin + _LENGTH_BYTES + item * _HEAD_BYTES
+        items[item, 0] = position
+        items[item, 1] = np.int64(word_at(data, head)) & _LOW
+        items[item, 2] = np.int64(word_at(data, head + 4))
+        position += items[item, 1]
+    return length
+
+
+@scanner
+def _write_page(data: Any, rows: Any, items: Any, old_length: int, length: int, target: Any, to: int) -> Any:
+    """Write a page of the items whose count is not 0. Return its end and its number of rows.
+
+    The first `old_length` items are in `data`, and the others in `rows`.
+    """
+    kept = 0
+    for item in range(length):
+        if items[item, 2]:
+            _put_head(target, to + _LENGTH_BYTES + kept * _HEAD_BYTES, items[item, 1], items[item, 2])
+            kept += 1
+    for at in range(_LENGTH_BYTES):
+        target[to + at] = kept >> 8 * (_LENGTH_BYTES - 1 - at)
+    to += _LENGTH_BYTES + kept * _HEAD_BYTES
+    for item in range(length):
+        if items[item, 2]:
+            if item < old_length:
+                copy_bytes(data, items[item, 0], target, to, items[item, 1])
+            else:
+                copy_bytes(rows, items[item, 0], target, to, items[item, 1])
+            to += items[item, 1]
+    return to, kept
+
+
+@scanner
+def edit_pages(pages: Any, rows: Any, edits: Any, most: int, items: Any, results: Any, lengths: Any) -> None:
+    """Add to the counts of rows in pages, as `row_pages.edited_pages` describes.
+
+    `pages`, `rows` and `results` are the arrays of `ValueSpans`. `edits` has the indexes of the rows ordered by page,
+    each page's end in that order, the amounts to add, and an array for the earlier counts. `items` is scratch space.
+    """
+    data, page_begins, page_sizes = pages
+    row_data, row_begins, row_sizes = rows
+    order, ends, added, before = edits
+    target, target_begins, target_sizes = results
+    to = start = np.int64(0)
+    for page in range(len(page_sizes)):
+        old_length = length = _read_page(data, page_begins[page], page_sizes[page], items)
+        is_changed = False
+        for at in range(start, ends[page]):
+            row = order[at]
+            begin = row_begins[row]
+            size = row_sizes[row]
+            item = 0
+            while item < old_length and not (
+                items[item, 1] == size and _are_equal(data, items[item, 0], row_data, begin, size)
+            ):
+                item += 1
+            if item == old_length:
+                item = length
+                length += 1
+                items[item, 0] = begin
+                items[item, 1] = size
+                items[item, 2] = 0
+            before[row] = items[item, 2]
+            items[item, 2] = min(max(before[row] + added[row], 0), most)
+            is_changed |= items[item, 2] != before[row]
+        start = ends[page]
+        target_begins[page] = to
+        lengths[page] = -1
+        if is_changed:
+            to, lengths[page] = _write_page(data, row_data, items, old_length, length, target, to)
+        target_sizes[page] = to - target_begins[page] if lengths[page] > 0 else -1
