@@ -4,7 +4,7 @@ librdkafka sends one request per partition, which is most of the cost of a small
 commit a consumer's offsets, because the group metadata is opaque. So both clients use the same producer id and epoch.
 This one adds the partitions and writes the records. librdkafka adds the offsets and ends the transaction.
 
-The clients do not share sequence numbers, so only one of them may write records in an epoch.
+The clients do not share sequence numbers, so only one of them may write to a partition in an epoch.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import random
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -26,7 +26,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY, BrokerPool, find_coordinator
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
-from moldau.client.producer.open_batch import RecordTuple, transactional_batch
+from moldau.client.producer.open_batch import EncodedBatch, OutgoingBatch, RecordTuple, transactional_batch
 from moldau.client.producer.transaction_steps import NOT_APPLIED, TransactionSteps, add_partitions_error
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import ProducerSequence
@@ -38,10 +38,12 @@ from moldau.core.protocol.messages.describe_transactions import (
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceResponse, TopicProduceData
 from moldau.core.protocol.partitioner import cached_partition_of
 
-PartitionedRecords = dict[PartitionKey, list[RecordTuple]]
+Batches = Mapping[PartitionKey, Sequence[OutgoingBatch]]
+_Queues = deque[tuple[PartitionKey, Sequence[OutgoingBatch]]]  # each partition's batches that are not encoded yet
 
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.002, 0.2
 _METADATA_MAX_AGE_S = 300.0  # after this time, look for added partitions
+_ROUND_BYTES = 16 << 20  # A round of requests gets no further batch at this size.
 _ENDING_STATES = ("PrepareCommit", "PrepareAbort")
 
 # The settings that are applied here or by the caller, or that do not affect how records are written.
@@ -66,8 +68,13 @@ def supports_settings(settings: Mapping[str, Any]) -> bool:
     return all(name in _SETTINGS or name.startswith(_SETTING_PREFIXES) for name in settings) and can_log_in(settings)
 
 
+def compression_of(settings: Mapping[str, Any]) -> str:
+    """Return the name of the codec that these librdkafka settings choose. The default is lz4."""
+    return str(settings.get("compression.type", "lz4")).lower()
+
+
 class DirectProducer:
-    """Writes one batch per partition into each transaction of one producer epoch. It blocks, and is not thread-safe.
+    """Writes batches into each transaction of one producer epoch. It blocks, and is not thread-safe.
 
     Call `open` once, then `partition` and `write` for each transaction. The last two retry transient errors for the
     connection's timeout. Every call may raise MoldauError or OSError. After that, only `close` may be called.
@@ -78,12 +85,12 @@ class DirectProducer:
         self._group = group
         self._timeout_ms = int(connection.timeout_s * 1000)
         self._steps = TransactionSteps(transactional_id, self._timeout_ms)
-        self._compression = str(connection.settings.get("compression.type", "lz4")).lower()
+        self._compression = compression_of(connection.settings)
         self._leaders = LeaderCache(connection)
         self._refreshed_s = -math.inf
         self._coordinator: Address | None = None
         self._is_epoch_confirmed = False
-        self._records: PartitionedRecords = {}
+        self._round: dict[PartitionKey, OutgoingBatch] = {}  # the batches that are being written
         self._unacknowledged: dict[PartitionKey, bytes] = {}
         # Whether a batch may still reach a broker. The transaction must then be aborted by a new epoch, and not by
         # EndTxn. A batch that arrives after the abort marker could leave a hanging transaction.
@@ -107,9 +114,12 @@ class DirectProducer:
 
         self._with_retries(check)
 
-    def partition(self, records: Sequence[RecordTuple]) -> PartitionedRecords | None:
-        """Group records by partition, as the Java producer does. Return None if a topic or partition is unknown."""
-        topics = {record[0] for record in records}
+    def partition(self, records: Sequence[RecordTuple], others: Batches) -> Batches | None:
+        """Group records into one batch per partition, as the Java producer does, and add the batches of other topics.
+
+        Return None if a topic or partition is unknown.
+        """
+        topics = {record[0] for record in records} | {topic for topic, _ in others}
         counts = self._leaders.partitions
         if time.monotonic() - self._refreshed_s > _METADATA_MAX_AGE_S:
             counts.clear()
@@ -117,7 +127,7 @@ class DirectProducer:
             self._with_retries(partial(self._refresh, topics | counts.keys()))
         if not all(map(counts.get, topics)):
             return None
-        grouped: PartitionedRecords = defaultdict(list)
+        grouped: dict[PartitionKey, list[RecordTuple]] = defaultdict(list)
         keyless: dict[str, int] = {}
         for record in records:
             topic, key, _, _, partition, _, _ = record
@@ -130,9 +140,9 @@ class DirectProducer:
                     keyless[topic] = self._any_partition(topic)
                 partition = keyless[topic]
             grouped[topic, partition].append(record)
-        return grouped
+        return {**{key: [batch] for key, batch in grouped.items()}, **others}
 
-    def write(self, records: PartitionedRecords, send_offsets: Callable[[], None]) -> None:
+    def write(self, records: Batches, send_offsets: Callable[[], None]) -> None:
         """Write a transaction's records, and pass their offsets to their callbacks.
 
         `send_offsets` must add offsets to the transaction with librdkafka. It usually runs while the brokers work.
@@ -148,10 +158,17 @@ class DirectProducer:
     def close(self) -> None:
         self._leaders.close()
 
-    def _write(self, records: PartitionedRecords, meanwhile: Callable[[], None]) -> None:
-        """Add the partitions and write their batches. Call `meanwhile` once, while the batches are in flight."""
-        self._records = records
-        self._with_retries(self._add_partitions)
+    def _write(self, batches: Batches, meanwhile: Callable[[], None]) -> None:
+        """Add the partitions and write their batches in rounds, because a request has only one batch per partition."""
+        waiting = deque(batches.items())
+        self._with_retries(partial(self._add_partitions, batches, waiting))
+        while waiting:
+            self._write_round(lambda: None)
+            self._encode(waiting)
+        self._write_round(meanwhile)
+
+    def _write_round(self, meanwhile: Callable[[], None]) -> None:
+        """Write the encoded batches, and call `meanwhile` while they are in flight."""
         self.may_be_writing = True
         in_flight = self._send_batches()
         try:
@@ -162,27 +179,40 @@ class DirectProducer:
                 self._with_retries(self._resend)
             self.may_be_writing = False
 
-    def _add_partitions(self) -> None:
-        """Add the partitions to the transaction, and encode their batches while the coordinator works."""
+    def _add_partitions(self, batches: Batches, waiting: _Queues) -> None:
+        """Add the partitions to the transaction, and encode the first round while the coordinator works."""
         link = self._coordinator_link()
-        partitions_request, partitions_response, partitions_version = self._steps.add_partitions(self._records)
+        partitions_request, partitions_response, partitions_version = self._steps.add_partitions(batches)
         # Adding the group now shares a sync. librdkafka adds it again, which needs no sync, and reports any error.
         group_request, group_response, group_version = self._steps.add_offsets(self._group)
         first, second = link.send_together([(partitions_request, partitions_version), (group_request, group_version)])
         if not self._unacknowledged:
-            self._encode()
+            self._encode(waiting)
         response = link.receive(first, partitions_response)
         link.receive(second, group_response)
         raise_for_error(add_partitions_error(response), resource="adding partitions to the transaction")
 
-    def _encode(self) -> None:
-        """Build one batch per partition. A retry sends the same bytes, so that the broker can detect a duplicate."""
-        steps, now_ms = self._steps, time.time_ns() // 1_000_000
-        for key, records in self._records.items():
+    def _encode(self, waiting: _Queues) -> None:
+        """Encode the next batch of each partition. A retry sends the same bytes, so the broker detects a duplicate."""
+        steps = self._steps
+        now_ms = time.time_ns() // 1_000_000
+        self._round = {}
+        size = 0
+        while waiting and size < _ROUND_BYTES and waiting[0][0] not in self._round:
+            key, batches = waiting.popleft()
+            if len(batches) > 1:
+                waiting.append((key, batches[1:]))
+            batch = self._round[key] = batches[0]
             sequence = steps.sequence(key)
-            steps.advance(key, sequence, len(records))
             producer = ProducerSequence(steps.producer_id, steps.epoch, sequence)
-            self._unacknowledged[key] = transactional_batch(records, now_ms, producer, self._compression)
+            if isinstance(batch, EncodedBatch):
+                steps.advance(key, sequence, batch.records)
+                data = batch.with_producer(producer)
+            else:
+                steps.advance(key, sequence, len(batch))
+                data = transactional_batch(batch, now_ms, producer, self._compression)
+            self._unacknowledged[key] = data
+            size += len(data)
 
     def _send_batches(self) -> dict[BrokerConnection, PendingResponse]:
         """Send the unacknowledged batches to the leaders that can be reached."""
@@ -220,13 +250,18 @@ class DirectProducer:
 
     def _acknowledge(self, key: PartitionKey, base_offset: int) -> None:
         del self._unacknowledged[key]
-        for offset, record in enumerate(self._records[key], base_offset):
+        batch = self._round[key]
+        if isinstance(batch, EncodedBatch):
+            if batch.written is not None:
+                batch.written(base_offset + batch.records - 1)
+            return
+        for offset, record in enumerate(batch, base_offset):
             if (written := record[6]) is not None:
                 written(offset)
 
     def _resend(self) -> None:
         """Send the unacknowledged batches to their current leaders. Raise an error if any batch is left."""
-        self._refresh({topic for topic, _ in self._records})
+        self._refresh({topic for topic, _ in self._round} | self._leaders.partitions.keys())
         if error := self._receive(self._send_batches()):
             raise error
         if self._unacknowledged:

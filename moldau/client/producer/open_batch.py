@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from moldau.client.producer.same_key_encoder import OFFSET_DELTAS, RECORDS_MAX
-from moldau.core.protocol.batch import ProducerSequence, pack_batch
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, ProducerSequence, pack_batch, with_checksum
 from moldau.core.protocol.primitives import zigzag
 
 BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
@@ -22,6 +22,22 @@ RecordHeaders = Sequence[tuple[str, str | bytes | None]]
 RecordTuple = tuple[
     str, bytes | None, bytes | None, int | None, int, RecordHeaders | None, Callable[[int], None] | None
 ]
+
+
+class EncodedBatch(NamedTuple):
+    """A record batch that lacks only its producer. `written` receives the offset of its last record."""
+
+    data: bytes
+    records: int
+    written: Callable[[int], None] | None = None
+
+    def with_producer(self, producer: ProducerSequence) -> bytes:
+        """Return the batch with a producer id, an epoch and a sequence number."""
+        *fields, _, _, _, count = HEADER.unpack_from(self.data)
+        return with_checksum(HEADER.pack(*fields, *producer, count), self.data[HEADER_SIZE:])
+
+
+OutgoingBatch = list[RecordTuple] | EncodedBatch
 
 
 class OutgoingRecord(Protocol):

@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from moldau.streams.engine.error_handling import BulkWriter, OffsetCallback, RecordWriter
+from moldau.streams.columnar.binary import ByteStrings, as_list, count_of
+from moldau.streams.engine.error_handling import OffsetCallback, RecordWriter
 
-_BULK_MIN = 8  # Fewer records than this are written faster one by one.
+# Writes the first records of a changelog faster than a `RecordWriter`, and returns their number. It takes the topic,
+# the partition, and the arguments of `ChangelogWriter.write`.
+BulkChangeWriter = Callable[[str, int, ByteStrings, ByteStrings, OffsetCallback | None], int]
 
 
 @dataclass(frozen=True)
 class ChangelogWriter:
-    """Writes records to one changelog partition, in bulk where that is possible."""
+    """Writes records to one changelog partition, in bulk where that is possible. Nothing else may write to it."""
 
     topic: str
     partition: int
     write_one: RecordWriter
-    write_many: BulkWriter | None
+    write_changes: BulkChangeWriter | None
 
-    def write(self, keys: Sequence[bytes], values: Sequence[bytes | None], reached: OffsetCallback | None) -> None:
+    def write(self, keys: ByteStrings, values: ByteStrings, reached: OffsetCallback | None) -> None:
         """Write a record for each key. `reached` is called with the offset of the last record."""
-        topic, partition, last = self.topic, self.partition, len(keys) - 1
+        count = count_of(keys)
         written = 0
-        if last >= _BULK_MIN and self.write_many:
-            written = self.write_many(topic, keys[:-1], values[:-1], None, partition)
-        for at in range(written, len(keys)):
-            self.write_one(topic, keys[at], values[at], None, partition, None, reached if at == last else None)
+        if count and self.write_changes:
+            written = self.write_changes(self.topic, self.partition, keys, values, reached)
+        if written < count:
+            keys = as_list(keys)
+            values = as_list(values)
+            for at in range(written, count):
+                callback = reached if at == count - 1 else None
+                self.write_one(self.topic, keys[at], values[at], None, self.partition, None, callback)

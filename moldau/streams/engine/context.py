@@ -9,6 +9,7 @@ from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import SourceNode, Step
+from moldau.streams.engine.changelog_writer import BulkChangeWriter
 from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.join_tables import JoinTables
@@ -45,6 +46,7 @@ class EngineContext:
         self.plan = plan
         self.write = write
         self.write_many: BulkWriter | None = None  # set by the worker
+        self.write_changes: BulkChangeWriter | None = None  # set by the worker
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()
         self.missing_fields = MissingFields()

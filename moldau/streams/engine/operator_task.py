@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.binary import count_of
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode
@@ -135,11 +136,13 @@ class OperatorTask(OperatorServices):
 
     def write_changes(self) -> bool:
         """Write the store's changes to the changelog, and return whether there were any."""
-        keys, values = self.store.take_changes()
+        keys, values = self.store.take_packed_changes()
+        if not count_of(keys):
+            return False
         self._changelog.write(keys, values, self._reached)
-        if keys and self._kept is None:
+        if self._kept is None:
             self._write_checkpoint(is_used=True)
-        return bool(keys)
+        return True
 
     def _write_checkpoint(self, *, is_used: bool) -> None:
         """Write the state's schema and the senders' times if they have changed. An unused task writes nothing."""

@@ -1,7 +1,7 @@
-"""Decides which transactions `DirectProducer` writes, and which are left to librdkafka.
+"""Decides which records `DirectProducer` writes, and which are left to librdkafka.
 
-Small transactions are cheaper with `DirectProducer`. librdkafka is faster for large ones, because it compresses and
-sends on another thread. Changing from one to the other needs a new producer epoch, so it must be rare.
+Changelogs and small outputs are cheaper with `DirectProducer`. librdkafka is faster for large outputs, because it sends
+them on another thread. Moving a topic from one to the other needs a new producer epoch, so it must be rare.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from moldau.client.config import Connection
 from moldau.client.producer.batch_limit import DEFAULT_BYTES
-from moldau.client.producer.direct_producer import DirectProducer, supports_settings
+from moldau.client.producer.direct_producer import Batches, DirectProducer, supports_settings
 from moldau.client.producer.open_batch import RecordTuple
 from moldau.core.base.errors import MoldauError
 from moldau.streams.errors import WriteFailed
@@ -35,7 +35,7 @@ def small_transaction_bytes(settings: Mapping[str, object], batch_settings: Mapp
 
 
 class DirectWrites:
-    """Writes small transactions directly, as long as librdkafka has written no record in the producer's epoch."""
+    """Writes records directly. librdkafka must not write to their partitions in the same producer epoch."""
 
     def __init__(self, connection: Connection, transactional_id: str, group: str) -> None:
         self._connection = connection
@@ -51,34 +51,39 @@ class DirectWrites:
         """Whether EndTxn may abort the open transaction. Otherwise the next producer or the timeout aborts it."""
         return self._producer is None or not self._producer.may_be_writing
 
-    def write(self, records: Sequence[RecordTuple], send_offsets: Callable[[], None], timeout_s: float) -> bool:
+    def write(
+        self, records: Sequence[RecordTuple], changelogs: Batches, send_offsets: Callable[[], None], timeout_s: float
+    ) -> bool:
         """Write the records and call `send_offsets`. Raise WriteFailed if a record could not be written.
 
         Do nothing and return False if librdkafka must write them, for example to have a topic created.
         """
-        if not records:
+        if not records and not changelogs:
             send_offsets()
             return True
         if self._producer is None:
             self._producer = self._new_producer(timeout_s)
             try:
-                self._producer.open({record[0] for record in records})
+                self._producer.open({record[0] for record in records} | {topic for topic, _ in changelogs})
             except (MoldauError, OSError) as error:
                 logger.debug("librdkafka writes the records: %s", error)
                 return False
         try:
-            partitioned = self._producer.partition(records)
+            partitioned = self._producer.partition(records, changelogs)
             if partitioned is None:
                 return False
             self.has_written = True
             self._producer.write(partitioned, send_offsets)
         except (MoldauError, OSError) as error:
             raise WriteFailed(str(error)) from error
-        self._resume_commits = max(RESUME_COMMITS_MIN, self._resume_commits - 1)
         return True
 
+    def count_direct_commit(self) -> None:
+        """Count a transaction in which librdkafka has written no record."""
+        self._resume_commits = max(RESUME_COMMITS_MIN, self._resume_commits - 1)
+
     def count_indirect_commit(self, *, is_small: bool) -> None:
-        """Count a transaction that librdkafka has written."""
+        """Count a transaction whose output librdkafka has written."""
         self._small_commits = self._small_commits + 1 if is_small else 0
 
     def resume_if_due(self) -> bool:

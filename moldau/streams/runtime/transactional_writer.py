@@ -1,6 +1,6 @@
 """Writes a stream worker's output records and consumed offsets in Kafka transactions.
 
-A small transaction's records are buffered, and written together with its offsets (see `direct_writes`). All other
+Changelogs and small outputs are buffered, and written together with the offsets (see `direct_writes`). All other
 records go to librdkafka at once.
 """
 
@@ -25,10 +25,13 @@ from moldau.client.diagnostics.authorization_errors import (
 from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.errors import error_text
 from moldau.client.producer.call_timeout import call_within
+from moldau.client.producer.direct_producer import compression_of
 from moldau.client.producer.open_batch import RecordTuple, encode_headers
 from moldau.core.base.errors import InvariantBroken, MoldauError
+from moldau.streams.columnar.binary import ByteStrings, as_list, count_of
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
 from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
 from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
@@ -72,7 +75,9 @@ class TransactionalWriter:
         self._small_bytes = 0  # a smaller transaction may be written directly; set by `open`
         self._size = 0  # the open transaction's estimated size; it may stop growing above both limits
         self._direct = DirectWrites(connection, transactional_id, app)
-        self._buffer: list[RecordTuple] | None = None  # None if librdkafka writes the records of this epoch
+        self._buffer: list[RecordTuple] | None = None  # None if librdkafka writes the output in this epoch
+        self._changelogs = ChangelogBuffer(0, "none")  # replaced by `open`
+        self._buffers_changelogs = False  # false if librdkafka writes them in this epoch
         self._sent: int | None = None  # the length of `_buffer` when the offsets were sent
         self._known_topic = ""
         self._report = refusals.delivered if refusals.needs_reports else None
@@ -97,6 +102,7 @@ class TransactionalWriter:
         """
         self._known_topic = known_topic
         self._small_bytes = small_transaction_bytes(self._connection.settings, self._refusals.batch_settings)
+        self._changelogs = ChangelogBuffer(self._small_bytes, compression_of(self._connection.settings))
         self._init_transactions()
 
     def _init_transactions(self) -> None:
@@ -108,6 +114,7 @@ class TransactionalWriter:
         with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
             self._producer.init_transactions(_REQUEST_TIMEOUT_S)
         self._buffer = [] if self._small_bytes and not self._refusals.needs_reports else None
+        self._buffers_changelogs = self._buffer is not None or bool(self._changelogs.batches)
 
     def _new_producer(self) -> Producer:
         return self._connection.producer(
@@ -149,7 +156,7 @@ class TransactionalWriter:
         self._init_transactions()
 
     def _stop_buffering(self) -> None:
-        """Pass the buffered records to librdkafka, which then writes all records until the next epoch."""
+        """Pass the buffered output to librdkafka, which then writes all output until the next epoch."""
         if self._sent is not None:
             raise InvariantBroken("a record was written after the transaction's offsets")
         records = self._buffer or []
@@ -162,12 +169,23 @@ class TransactionalWriter:
             raise WriteFailed(error_text(error)) from error
         self._direct.end_epoch()
         self._buffer = None
+        self._size = 0
         self._rewrite(records)
 
+    def _stop_direct_writes(self) -> None:
+        """Pass the changelogs to librdkafka too, which then writes everything until the next epoch."""
+        if self._buffer is not None:
+            self._stop_buffering()
+        if self._direct.has_written:  # A new epoch would abort the output that librdkafka has written.
+            raise WriteFailed("a changelog topic is no longer available")
+        self._direct.end_epoch()
+        self._buffers_changelogs = False
+        self._rewrite(self._changelogs.records())
+        self._changelogs.clear()
+
     def _rewrite(self, records: Iterable[tuple[Any, ...]]) -> None:
-        """Write all records of the open transaction again, without counting them twice."""
+        """Write records of the open transaction again, without counting them twice."""
         counts = self.counts.copy()
-        self._size = 0
         try:
             for record in records:
                 self.write(*record)
@@ -239,6 +257,26 @@ class TransactionalWriter:
             self._writes.append(((topic, key, value, timestamp, partition, headers, written),))
         if suspect is not None:
             self._flush(suspect, timestamp)
+
+    def write_changes(
+        self, topic: str, partition: int, keys: ByteStrings, values: ByteStrings, written: OffsetCallback | None
+    ) -> int:
+        """Write records to a changelog, and return how many were written. The caller passes the rest to `write`.
+
+        All records of a changelog must be offered here first. `written` gets the offset of the last record.
+        """
+        count = count_of(keys)
+        if not self._buffers_changelogs:
+            return self.write_many(topic, as_list(keys)[:-1], as_list(values)[:-1], None, partition)
+        if self._sent is not None:
+            raise InvariantBroken("a record was written after the transaction's offsets")
+        try:
+            self.begin()
+        except KafkaException as error:
+            raise WriteFailed(error_text(error)) from error
+        self._changelogs.add((topic, partition), keys, values, written)
+        self.counts[topic] += count
+        return count
 
     def write_many(
         self,
@@ -322,7 +360,9 @@ class TransactionalWriter:
     def commit(self) -> None:
         """Commit the open transaction."""
         # librdkafka does not end a transaction to which it has added nothing. Without offsets, it needs the records.
-        if self._buffer and len(self._buffer) != self._sent:
+        if self._changelogs.batches and self._sent is None:
+            self._stop_direct_writes()
+        elif self._buffer and len(self._buffer) != self._sent:
             self._stop_buffering()
         with unwrap_fatal_errors():
             self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
@@ -330,7 +370,9 @@ class TransactionalWriter:
             is_small = self._size < self._small_bytes and not self._refusals.needs_reports
             self._direct.count_indirect_commit(is_small=is_small)
         else:
+            self._direct.count_direct_commit()
             self._buffer = []
+        self._changelogs.clear()
         self._writes = []
         self._size = 0
         self._sent = None
@@ -348,6 +390,7 @@ class TransactionalWriter:
         """Abort the open transaction, and write its records again in a new one."""
         records = chain(self._buffer or (), *self._writes)
         self._writes = []
+        self._size = 0
         self._sent = None
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the abort may have left a gap in the old producer's sequence numbers
@@ -357,11 +400,13 @@ class TransactionalWriter:
     def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
         """Add the offsets to the transaction, and write the buffered records."""
         send = partial(self._send_offsets, positions, group)
-        if self._buffer is not None and self._sent is None and any(position.offset >= 0 for position in positions):
-            if self._direct.write(self._buffer, send, min(_REQUEST_TIMEOUT_S, self._producer_timeout_ms / 1000)):
-                self._sent = len(self._buffer)
+        if self._buffers_changelogs and self._sent is None and any(position.offset >= 0 for position in positions):
+            records = self._buffer or []
+            timeout_s = min(_REQUEST_TIMEOUT_S, self._producer_timeout_ms / 1000)
+            if self._direct.write(records, self._changelogs.batches, send, timeout_s):
+                self._sent = len(records)
                 return
-            self._stop_buffering()
+            self._stop_direct_writes()
         send()
 
     def _send_offsets(self, positions: list[TopicPartition], group: Any) -> None:

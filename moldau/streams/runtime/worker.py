@@ -218,6 +218,7 @@ class StreamWorker(WorkerContext):
         clock = EngineClock(once=self.once, budget=self._budget, user_loop=self._user_loop, size_limit=size_limit)
         engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
         engine.write_many = session.writer.write_many
+        engine.write_changes = session.writer.write_changes
         engine.outputs.limit_bytes = self.options.step_output_bytes
         engine.origins = OriginMarker(self.connection, ids)
         engine.fed.update(session.fed)

@@ -7,6 +7,7 @@ from contextlib import closing
 from functools import partial
 from itertools import count
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -19,8 +20,10 @@ from moldau.client.errors import Unreachable
 from moldau.client.model import LATEST
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.producer.direct_producer import DirectProducer
-from moldau.core.protocol.batch import Record
+from moldau.core.protocol.batch import Record, RecordBatch
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
+from moldau.streams.columnar.binary import as_spans
+from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime.direct_writes import RESUME_COMMITS_MIN, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -149,6 +152,50 @@ def test_a_large_transaction_suspends_direct_writes(program: Program, requests: 
     assert program.writer.counts == {program.name: len(expected)}
 
 
+@pytest.mark.parametrize("event", ["none", "large output", "repeat", "missing topic", "no offsets", "lost response"])
+def test_changelog_chunks_hold_each_record_once_and_in_order(connection, event, requests, monkeypatch):
+    """The event happens in the second of three transactions."""
+    dice = Random(event)
+    expected = {1: [], 2: []}
+    offsets = {1: [], 2: []}
+    last_indexes = []
+
+    def write_changes(writer, count, convert):
+        for partition, pairs in expected.items():
+            keys = [dice.randbytes(dice.choice([0, 5, 63, 64])) for _ in range(count)]
+            values = [dice.choice([None, b"", dice.randbytes(57), dice.randbytes(64)]) for _ in range(count)]
+            values[dice.randrange(count)] = bytes(dice.choice([8191, 8192, 30_000]))
+            changelog = ChangelogWriter(program.name, partition, writer.write, writer.write_changes)
+            changelog.write(convert(keys), convert(values), offsets[partition].append)
+            pairs += zip(keys, values, strict=True)
+        last_indexes.append(len(pairs) - 1)
+
+    with new_program(connection.with_settings({"batch.size": "20000", "compression.type": "none"})) as program:
+        for happening in "none", event, "none":
+            for count, convert in (2, list), (300, as_spans), (300, list), (1100, list):
+                write_changes(program.writer, count, convert)
+            if happening == "missing topic":
+                program.writer.write(f"{program.name}-new", None, b"value")
+            elif happening == "repeat":
+                program.send()
+                program.writer.repeat_transaction()
+            elif happening == "lost response":
+                lose_response(monkeypatch, requests, len(requests) + 3)
+            if happening != "no offsets":
+                program.send(*[b"output"] * (500 if happening == "large output" else 1))
+            program.writer.commit()
+        for partition, pairs in expected.items():
+            records = program.records(partition)
+            assert [(record.key, record.value) for record in records] == pairs
+            committed = [offset for offset in offsets[partition] if any(offset == record.offset for record in records)]
+            assert committed == [records[index].offset for index in last_indexes]
+        assert len(program.values()) == {"large output": 502, "no offsets": 2}.get(event, 3)
+    sent = [RecordBatch(data.records) for request in requests for data in request.topic_data[0].partition_data]
+    assert all(batch.size <= 20_000 or batch.count == 1 for batch in sent)
+    is_all_direct = sum(batch.count for batch in sent) >= 2 * len(expected[1])
+    assert is_all_direct == (event not in ("missing topic", "no offsets"))
+
+
 def test_a_transaction_without_offsets_is_committed(program: Program) -> None:
     program.commit(b"first")
     program.writer.write(program.name, None, b"second", partition=0)
@@ -184,19 +231,23 @@ def test_a_fenced_writer_adds_nothing_to_its_successor(program: Program, before:
     assert program.values() == [*before, b"successor"]
 
 
-def test_a_lost_response_causes_no_duplicate(
-    program: Program, requests: list[Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def lose_response(monkeypatch: pytest.MonkeyPatch, requests: list[Any], number: int) -> None:
     receive = BrokerConnection.receive
 
-    def lose_second(link: BrokerConnection, awaited: Any, response: Any) -> Any:
+    def lose(link: BrokerConnection, awaited: Any, response: Any) -> Any:
         result = receive(link, awaited, response)
-        if response is ProduceResponse and len(requests) == 2:
+        if response is ProduceResponse and len(requests) == number:
             link.close()
             raise Unreachable("the connection broke")
         return result
 
-    monkeypatch.setattr(BrokerConnection, "receive", lose_second)
+    monkeypatch.setattr(BrokerConnection, "receive", lose)
+
+
+def test_a_lost_response_causes_no_duplicate(
+    program: Program, requests: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lose_response(monkeypatch, requests, 2)
     for value in (b"1", b"2", b"3"):
         program.commit(value)
     assert (len(requests), program.values()) == (4, [b"1", b"2", b"3"])

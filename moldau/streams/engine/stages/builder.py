@@ -65,7 +65,7 @@ class StageBuilder:
         return stage
 
     def changelog(self, topic: str, partition: int) -> ChangelogWriter:
-        return ChangelogWriter(topic, partition, self._engine.write, self._engine.write_many)
+        return ChangelogWriter(topic, partition, self._engine.write, self._engine.write_changes)
 
     def held_rows(self, changelog: str, partition: int) -> HeldRows:
         return HeldRows(self.changelog(changelog, partition), self._engine.memory, self._plan.output_epochs)

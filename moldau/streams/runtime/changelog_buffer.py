@@ -1,0 +1,102 @@
+"""Collects a transaction's changelog records in batches, for `DirectProducer`.
+
+Many changes are encoded and compressed at once, in chunks of about half a megabyte, without a Python call for each.
+A chunk is an ordinary record batch with a record per key, so the broker can compact it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from types import ModuleType
+
+import numpy as np
+
+from moldau.client.model import PartitionKey
+from moldau.client.producer.open_batch import BATCH_BYTES, EncodedBatch, OutgoingBatch, RecordTuple
+from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch, pack_batch
+from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans
+from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.engine.error_handling import OffsetCallback
+
+CHUNK_RECORDS_MIN = 1024  # A shorter list is not worth loading the compiled encoder.
+# This is more than a record needs besides its key and value. It also keeps a batch within `RECORDS_MAX`.
+_RECORD_BYTES = 32
+
+
+class ChangelogBuffer:
+    """The changelog records of one transaction. Only a batch with a single record can exceed `batch_bytes`."""
+
+    def __init__(self, batch_bytes: int, compression: str) -> None:
+        self.batches: dict[PartitionKey, list[OutgoingBatch]] = {}
+        self._batch_bytes = min(batch_bytes - HEADER_SIZE, BATCH_BYTES)
+        self._compression = compression
+        # The last batch of each partition if records can be added to it, and its free bytes.
+        self._open: dict[PartitionKey, tuple[list[RecordTuple], int]] = {}
+
+    def add(self, place: PartitionKey, keys: ByteStrings, values: ByteStrings, written: OffsetCallback | None) -> None:
+        """Add at least one record. `written` will get the offset of the last one."""
+        is_large = isinstance(keys, ValueSpans) or len(keys) >= CHUNK_RECORDS_MIN
+        if is_large and (kernels := load_kernels("span_kernels")) is not None:
+            *chunks, last = self._chunks(as_spans(keys), as_spans(values), kernels)
+            self.batches.setdefault(place, []).extend([*chunks, last._replace(written=written)])
+            self._open.pop(place, None)
+        else:
+            self._add_singly(place, as_list(keys), as_list(values), written)
+
+    def _add_singly(
+        self,
+        place: PartitionKey,
+        keys: Sequence[bytes | None],
+        values: Sequence[bytes | None],
+        written: OffsetCallback | None,
+    ) -> None:
+        topic, partition = place
+        records, room = self._open.get(place, ([], 0))
+        for key, value in zip(keys, values, strict=True):
+            size = _RECORD_BYTES + len(key or b"") + len(value or b"")
+            if size > room:
+                records = []
+                room = self._batch_bytes
+                self.batches.setdefault(place, []).append(records)
+            records.append((topic, key, value, None, partition, None, None))
+            room -= size
+        records[-1] = topic, keys[-1], values[-1], None, partition, None, written
+        self._open[place] = records, room
+
+    def _chunks(self, keys: ValueSpans, values: ValueSpans, kernels: ModuleType) -> Iterator[EncodedBatch]:
+        """Encode records as batches that are as full as possible."""
+        sizes = _RECORD_BYTES + np.maximum(keys.sizes, 0) + np.maximum(values.sizes, 0)
+        bounds = np.concatenate([[0], sizes.cumsum()])
+        now_ms = time.time_ns() // 1_000_000
+        start = 0
+        while start < len(sizes):
+            stop = max(start + 1, int(bounds.searchsorted(bounds[start] + self._batch_bytes, "right")) - 1)
+            part = slice(start, stop)
+            buffer = np.empty(bounds[stop] - bounds[start], np.uint8)
+            size = kernels.write_records(*keys.taken(part), *values.taken(part), buffer)
+            count = stop - start
+            data = pack_batch(
+                buffer[:size].tobytes(),
+                count=count,
+                timestamp=now_ms,
+                compression=self._compression,
+                transactional=True,
+            )
+            yield EncodedBatch(data, count)
+            start = stop
+
+    def records(self) -> Iterator[RecordTuple]:
+        """Yield the single records, for a transaction that librdkafka must write after all."""
+        for (topic, partition), batches in self.batches.items():
+            for batch in batches:
+                if not isinstance(batch, EncodedBatch):
+                    yield from batch
+                    continue
+                for record in RecordBatch(batch.data).records():
+                    written = batch.written if record.offset == batch.records - 1 else None
+                    yield topic, record.key, record.value, None, partition, None, written
+
+    def clear(self) -> None:
+        self.batches = {}
+        self._open.clear()
