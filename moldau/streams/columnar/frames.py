@@ -82,6 +82,9 @@ def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> lis
             return [column.rechunk() for column in columns]
         rows = _index_column(data)
     else:
+        columns = list(columns)
+        if set(map(len, columns)) == {count} and not np.count_nonzero(indexes[1:] <= indexes[:-1]):
+            return [column.rechunk() for column in columns]
         rows = pl.Series(indexes)
     most = _CHUNKED_SLOWDOWN * count
     return [(column.rechunk() if column.n_chunks() > 1 and len(column) < most else column)[rows] for column in columns]

@@ -83,6 +83,17 @@ def find_entries(
 
 
 @scanner
+def place_slots(slots: Any, added: Any) -> None:
+    """Put each of the `added` values into the first free slot at or after its hash."""
+    mask = len(slots) - 1
+    for slot in added:
+        at = slot >> 31 & mask
+        while slots[at]:
+            at = at + 1 & mask
+        slots[at] = slot
+
+
+@scanner
 def _put_head(target: Any, to: int, size: int, count: int) -> None:
     for at in range(4):
         target[np.uint64(to + at)] = size >> 8 * at

@@ -52,6 +52,8 @@ from moldau.streams.state.snapshot_manager import Stateful
 Partition = tuple[str, int]
 
 _COMMIT_BYTES = 16 << 20
+# Tables and their joins hold several copies of a commit's rows. More rows per partition would not make them faster.
+_TABLE_PARTITION_BYTES = 4 << 20
 _TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this many pending rows
 _TIMER_INTERVAL_MS = 500  # While other stages have input, a stage without input checks its timers this often.
 
@@ -98,6 +100,9 @@ class StreamEngine(EngineContext):
         self._has_input = False
         self._timers_ms = 0  # when the timers of all stages were last checked
         self._repeat_round = 0
+        self._commit_bytes = _COMMIT_BYTES
+        if any(root.is_table for roots in plan.sources.values() for root in roots):
+            self._commit_bytes = min(_COMMIT_BYTES, _TABLE_PARTITION_BYTES * max(partitions.values()))
 
     # The state and its owners.
 
@@ -382,7 +387,7 @@ class StreamEngine(EngineContext):
             rows = sum(stage.pending_rows for stage in operators if isinstance(stage.plan.what, StoredAggregationNode))
             if rows + sum(table.pending_rows for table in self._builder.tables.values()) >= _TIGHT_ROWS:
                 return True
-        return self.handover.used_bytes >= min(_COMMIT_BYTES, self.handover.limit_bytes // 2)
+        return self.handover.used_bytes >= min(self._commit_bytes, self.handover.limit_bytes // 2)
 
     # Progress and guarantees.
 

@@ -24,13 +24,14 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.binary import are_null
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import drop_columns, frame_of, set_columns
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
+from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.over.step import OverNode
@@ -59,7 +60,7 @@ from moldau.streams.engine.source_offsets import Offsets
 from moldau.streams.engine.stream_time import FUTURE, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.combinations import combination_of
-from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, Sender
+from moldau.streams.operators.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE, Sender
 from moldau.streams.operators.over.candidates import candidate_filter_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
@@ -111,6 +112,7 @@ class ShuffleWriter:
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
+        self._marks_canonical = type(node) is CurrentJoinNode and self._check is None
         self._new: list[tuple[pl.DataFrame, Owners]] = []  # rows, with their senders
         self._new_bytes = 0
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
@@ -190,7 +192,9 @@ class ShuffleWriter:
         frame = batch.with_fields(self._fields)
         keys = group_keys(frame_of(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
-        if self._sent_fields is None:
+        if self._marks_canonical and (values := json_column(batch)) is not None:
+            added += values.alias(VALUE), constant_column(CANONICAL, True, pl.Boolean, len(values))
+        elif self._sent_fields is None:
             added.append(self._values(batch).alias(VALUE))
         sent = drop_columns(frame, ROW, *set(frame.columns).difference(internal_columns(frame)))
         return set_columns(sent, [*map(frame.get_column, self._sent_fields or ()), *added])

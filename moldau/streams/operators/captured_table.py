@@ -10,7 +10,16 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import HEADERS, KEY, ROW, TIME, concat_rows, row_numbers
-from moldau.streams.columnar.binary import are_null, binary, column_of, first_indexes, nulls, spans_of
+from moldau.streams.columnar.binary import (
+    are_null,
+    binary,
+    column_of,
+    first_indexes,
+    fixed_size,
+    nulls,
+    spans_of,
+    zipped,
+)
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
 from moldau.streams.columnar.serde import Broken, ValueSerde
@@ -109,6 +118,8 @@ class CapturedTable(StoredTable):
 
     def _apply_singly(self, frame: pl.DataFrame) -> None:
         """Apply change events one by one, report the invalid ones, and buffer the changes."""
+        if not frame.height:
+            return
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         parts = self._results.metadata_parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
@@ -126,13 +137,19 @@ class CapturedTable(StoredTable):
 
         If one event of a key needs special handling, all events of that key are returned.
         """
-        values, firsts = spans_of(events[VALUE]), first_indexes(events[GROUP_KEY])
-        is_left = np.isin(firsts, firsts[msgpack_indexes(values)])
+        values = spans_of(events[VALUE])
+        is_left = np.zeros(events.height, np.bool_)
+        if len(special := msgpack_indexes(values)):
+            firsts = first_indexes(events[GROUP_KEY])
+            is_left = np.isin(firsts, firsts[special])
         frame = take_rows(events, at := (~is_left).nonzero()[0])
-        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(values.taken(at))
+        keys = frame[GROUP_KEY]
+        values = values.taken(at)
+        heads, rows = decode_columns(values)
         if parts := self._results.metadata_parts:
             rows = spans_of(binary(metadata_prefixes(frame, parts)) + column_of(rows))
-        if not len(at) or (olds := self._rows.replace(keys, heads, rows)) is None:
+            values = zipped(fixed_size(heads), rows)
+        if not len(at) or (olds := self._rows.replace(keys, values, heads, rows)) is None:
             return events
         times, marks = pl.Series(TIME, heads["timestamp"].copy()), pl.Series(SNAPSHOT, heads["is_initial"].copy())
         headers = frame[HEADERS] if HEADERS in frame.columns else nulls(frame.height).alias(HEADERS)

@@ -16,6 +16,7 @@ values. It also has these columns:
                                 and a stream join gets the results of a table without these columns
     HEADERS                     only if a record has headers; see `columnar/headers.py`
     CHANGE                      only in an updating stream, where a frame of inserts may omit it
+    CANONICAL                   only for a join of current rows; not null if equal values are known to have equal bytes
 
 Rows of one sender keep their order. Any other column whose name starts with NUL belongs to the record and should be
 passed on.
@@ -37,6 +38,7 @@ from moldau.streams.state.keyed_store import KeyedStore
 GROUP_KEY = "\0group"
 VALUE = "\0value"
 TOPIC = "\0topic"
+CANONICAL = "\0canonical"
 
 
 class Sender(NamedTuple):

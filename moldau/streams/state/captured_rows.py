@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, column_of, fixed_size, numbered, replaced, spans_of, taken, zipped
+from moldau.streams.columnar.binary import binary, column_of, numbered, replaced, spans_of, taken
 from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.formats import captured_format
@@ -76,8 +76,12 @@ class CapturedRows:
         else:
             self._count(message)
 
-    def replace(self, keys: pl.Series, heads: npt.NDArray[Any], rows: ValueSpans) -> pl.Series | None:
+    def replace(
+        self, keys: pl.Series, values: ValueSpans, heads: npt.NDArray[Any], rows: ValueSpans
+    ) -> pl.Series | None:
         """Apply inserts, updates and deletes in bulk, and return each event's old row. `on_version` is not called.
+
+        Each of the `values` consists of its head and its row.
 
         Change nothing and return None if an event may be late, or if a truncate or snapshot may affect a row.
         """
@@ -101,8 +105,7 @@ class CapturedRows:
         )
         if ((partitions != heads["partition"]) & (orders >= heads["order"])).any():
             return None
-        values = zipped(fixed_size(heads), rows)
-        values.sizes[rows.sizes < 0] = -1
+        values = values._replace(sizes=np.where(rows.sizes < 0, -1, values.sizes))
         self._store.put_column(distinct, values.taken(order[np.append(~is_repeat, True)]), ROW_PREFIX)
         return taken(pl.concat([column_of(old_rows), column_of(rows)]), earlier)
 

@@ -14,13 +14,15 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from moldau.streams.columnar.binary import zipped
+from moldau.streams.columnar.binary import Flags, zipped
 from moldau.streams.columnar.hashes import hashes_of
 from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 
 _LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
+_MOVED_BYTES = 1 << 19  # Data is moved in pieces that fit into the CPU cache.
+_KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
 _ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
@@ -101,9 +103,13 @@ class PackedEntries:
 
     def latest(self, start: int, stop: int) -> Numbers:
         """Return the entries in a range that no other entry of that range has replaced."""
+        return np.flatnonzero(self.are_latest(start, stop)) + start
+
+    def are_latest(self, start: int, stop: int) -> Flags:
+        """Return for each entry in a range whether it is among the `latest`. Entry 0 never is."""
         is_latest, previous = np.ones(stop - start, np.bool_), self.entries["previous"][start:stop]
-        is_latest[previous[previous >= start] - start] = False
-        return np.flatnonzero(is_latest) + start
+        is_latest[previous[previous >= start] - start if start else previous] = False
+        return is_latest
 
     def append(self, key: bytes, value: bytes | None) -> None:
         """Add an entry. None marks its key as deleted."""
@@ -143,7 +149,7 @@ class PackedEntries:
     def _grow(self, count: int, size: int) -> tuple[int, int]:
         """Make room for `count` entries with `size` bytes in all. Return the first entry and its position."""
         if self._keys + count > _LOAD_MAX * len(self._slots):
-            self._rebuild(self._slots[self._slots != 0], count)
+            self._rebuild(self._keys + count)
         first, begin = self.count, self.size
         self.count, self.size = first + count, begin + size
         if self.count <= len(self.entries) and self.size <= len(self._data):
@@ -155,44 +161,60 @@ class PackedEntries:
                 self._renew_views()
         return first, begin
 
-    def _place(self, slots: Numbers, places: Numbers) -> None:
-        """Put new keys into the first free slots at or after `places`."""
+    def _place(self, slots: Numbers) -> None:
+        """Put the slot values of new keys into the first free slots at or after their hashes."""
         self._keys += len(slots)
+        if len(slots) >= _KERNEL_SLOTS and (kernels := load_kernels("state_kernels")) is not None:
+            kernels.place_slots(self._slots, slots)
+            return
+        places = slots >> 31 & len(self._slots) - 1
         while len(slots):
             is_free = self._slots[places] == 0
             self._slots[places[is_free]] = slots[is_free]
             is_left = self._slots[places] != slots  # If several keys want one slot, only one of them gets it.
             slots, places = slots[is_left], places[is_left] + 1 & len(self._slots) - 1
 
-    def _rebuild(self, slots: Numbers, room: int) -> None:
-        """Replace the slots, and leave room for `room` more keys."""
-        self._slots, self._keys = np.zeros(1 << int((len(slots) + room + 1) / _LOAD_MAX).bit_length(), np.int64), 0
+    def _rebuild(self, keys: int, numbers: npt.NDArray[np.int32] | None = None) -> None:
+        """Make a hash table for this many keys. `numbers` has a new number for each entry, or 0 to remove it."""
+        # Work in pieces, because temporary copies of the whole table would raise the peak memory.
+        used = []
+        for start in range(0, len(self._slots), _MOVED_ENTRIES):
+            slots = self._slots[start : start + _MOVED_ENTRIES]
+            if numbers is not None:
+                slots = slots & ~_LOW | numbers.take(slots & _LOW)
+            used.append(slots.compress(slots & _LOW != 0))
+        self._slots = np.zeros(1 << int((keys + 1) / _LOAD_MAX).bit_length(), np.int64)
+        self._keys = 0
         self._renew_views()
-        for part in np.array_split(slots, 1 + len(slots) // _MOVED_ENTRIES):
-            self._place(part, part >> 31 & len(self._slots) - 1)
+        for slots in used:
+            self._place(slots)
 
     def compact(self, *, keeps_deletions: bool) -> None:
         """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory."""
-        is_kept = np.zeros(self.count, np.bool_)
-        is_kept[self.latest(1, self.count)] = True
-        is_kept &= keeps_deletions | (self.entries["value"][: self.count] >= 0)
-        slots = self._slots[is_kept[self._slots & _LOW]]
-        self._rebuild(slots & ~_LOW | np.cumsum(is_kept)[slots & _LOW], 0)
+        entries = self.entries[: self.count]
+        is_kept = self.are_latest(0, self.count) & (keeps_deletions | (entries["value"] >= 0))
+        numbers = is_kept.cumsum(dtype=np.int32)
+        numbers *= is_kept
+        self._rebuild(int(np.count_nonzero(is_kept)), numbers)
+        step = 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * self.count // (self.size + 1))
         self.count, self.size = 1, 0
-        for start in range(0, len(is_kept), _MOVED_ENTRIES):
-            rows = self.entries.take(start + np.flatnonzero(is_kept[start : start + _MOVED_ENTRIES]))
-            data, ends = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows)).concatenated()
-            rows["begin"], rows["previous"] = self.size + ends[:-1], 0
-            self._data[self.size : self.size + len(data)], self.entries[self.count : self.count + len(rows)] = (
-                data,
-                rows,
-            )
-            self.count, self.size = self.count + len(rows), self.size + len(data)
+        for start in range(0, len(is_kept), step):
+            self._move(entries[start : start + step].compress(is_kept[start : start + step]))
         # Keep room for the garbage until the next compaction, because new memory costs a page fault for each page.
         for array, used in (self.entries, self.count), (self._data, self.size):
-            array.resize(min(len(array), used + used // 2), refcheck=False)
+            array.resize(min(len(array), used + used // 4), refcheck=False)
         self._renew_views()
         self.garbage_bytes = 0
+
+    def _move(self, rows: npt.NDArray[Any]) -> None:
+        """Move entries and their data to the end of the compacted part."""
+        data, ends = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows)).concatenated()
+        rows["begin"] = self.size + ends[:-1]
+        rows["previous"] = 0
+        self._data[self.size : self.size + len(data)] = data
+        self.entries[self.count : self.count + len(rows)] = rows
+        self.count += len(rows)
+        self.size += len(data)
 
 
 def _sizes(entries: npt.NDArray[Any]) -> Numbers:

@@ -27,6 +27,7 @@ from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
 COLUMN_MIN = 128  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
+_LARGE_GARBAGE = 16 << 20  # From this many bytes on, an eighth of the memory is enough.
 BUFFER_BYTES = 2 << 20  # A larger buffer is packed after the commit.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20
@@ -194,7 +195,8 @@ class PackedMap:
             size = self._buffer.memory_bytes
             if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
                 self._pack()
-            is_due = table.garbage_bytes > GARBAGE_MIN and table.garbage_bytes > table.memory_bytes // 4
+            garbage = table.garbage_bytes
+            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 8)
             if is_due and self._committed == table.count and not self._snapshots:
                 table.compact(keeps_deletions=self._disk is not None)
                 self._renumbered()
@@ -244,8 +246,9 @@ class PackedMap:
         self._pack()
         if self._disk is not None:
             self.spill()
-        table, entries = self._table, self._table.latest(1, self._committed)
-        self._snapshots.add(frames := lambda: self._frames(table, entries))
+        table = self._table
+        is_latest = table.are_latest(0, self._committed)
+        self._snapshots.add(frames := lambda: self._frames(table, np.flatnonzero(is_latest)))
         return frames, self._disk
 
     def _frames(self, table: PackedEntries, entries: Numbers) -> Iterator[pl.DataFrame]:

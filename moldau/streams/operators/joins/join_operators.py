@@ -24,7 +24,15 @@ from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, s
 from moldau.streams.operators.joins.old_state import Migration
 from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.joins.stored_values import Results, change_frame, signs
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.operators.operator import (
+    CANONICAL,
+    GROUP_KEY,
+    VALUE,
+    InputProgress,
+    OperatorContext,
+    Sender,
+    optional_values,
+)
 from moldau.streams.state.row_index import UNLIMITED, Changes
 from moldau.streams.state.row_queue import RowQueue
 
@@ -86,7 +94,9 @@ class CurrentJoin(_JoinOperator):
         return count
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
-        keys, rows = frame[GROUP_KEY], self._results.output.sides[side].canonical(frame[VALUE])
+        keys, rows = frame[GROUP_KEY], frame[VALUE]
+        if CANONICAL not in frame.columns or frame[CANONICAL].null_count():
+            rows = self._results.output.sides[side].canonical(rows)
         places, counts = summed(signs(frame), keys, rows)
         changes = Changes(taken(keys, places), taken(rows, places), counts)
         if (is_null := are_null(changes.keys)).any():

@@ -98,6 +98,8 @@ class JoinedTable(StoredTable):
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer changed left rows or matches, with their foreign keys."""
+        if sender.input == LEFT and frame.height >= FEW_ROWS:  # Do not parse the old rows of updates.
+            frame = take_rows(frame, last_indexes(frame[GROUP_KEY]))
         rows, size = frame[VALUE], frame.height
         if not self._node.on:
             keys = constant_column("", b"", pl.Binary, size)

@@ -170,6 +170,8 @@ def decode_columns(values: ValueSpans) -> tuple[npt.NDArray[Any], ValueSpans]:
     No value may be in the MessagePack form. A delete or a null value gives a null row.
     """
     data, begins, sizes = values
-    heads = np.zeros(len(sizes), f"V{_HEAD.size}")
-    heads[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, _HEAD.size)).concatenated()[0].view(heads.dtype)
+    heads = present = ValueSpans(data, begins, np.minimum(sizes, _HEAD.size)).concatenated()[0].view(f"V{_HEAD.size}")
+    if len(present) < len(sizes):
+        heads = np.zeros(len(sizes), present.dtype)
+        heads[sizes > 0] = present
     return heads.view(HEAD), ValueSpans(data, begins + _HEAD.size, np.where(sizes > _HEAD.size, sizes - _HEAD.size, -1))
