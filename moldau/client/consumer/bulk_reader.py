@@ -35,6 +35,7 @@ from moldau.client.model import EARLIEST, LATEST, Address, PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
+from moldau.client.net.receive_buffers import ReusedBuffer
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import Record
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
@@ -120,6 +121,7 @@ class BulkReader:
         parse_batches: BatchParser = listed_batches,
     ) -> None:
         self._parse_batches = parse_batches
+        self._memory = ReusedBuffer()
         self._leaders = LeaderCache(connection)
         self._timeout_s = connection.timeout_s
         self._isolation = int(read_committed)
@@ -176,6 +178,7 @@ class BulkReader:
             if request is not None and self._leaders.is_connected(address):
                 with suppress(Unreachable):
                     self._leaders.link(address).send(request)
+        self._memory.release()
         self._sessions.clear()
         self._in_flight.clear()
         self._leaders.close()
@@ -472,6 +475,7 @@ class BulkReader:
     def _receive(self, timeout_s: float) -> list[FetchedPartition]:
         """Wait for a Fetch response, and return the data of all responses that have arrived."""
         if not self._in_flight:
+            self._memory.release()
             time.sleep(min(timeout_s, _RETRY_S))
             return []
         links = {flight.link: address for address, flight in self._in_flight.items()}
@@ -480,7 +484,7 @@ class BulkReader:
         for link in ready:
             flight = self._in_flight.pop(links[link])
             try:
-                response = link.receive(flight.awaited, FetchResponse)
+                response = link.receive(flight.awaited, FetchResponse, self._memory)
             except Unreachable:
                 self._leaders.drop(links[link])
                 if not parts:

@@ -33,7 +33,7 @@ def listed_batches(data: Buffer) -> list[RecordBatch]:
 
 
 def without_markers(batches: Batches) -> Batches:
-    if isinstance(batches, IndexedBatches):
+    if type(batches) is not list and isinstance(batches, IndexedBatches):  # The second test is slow for live input.
         return batches.without_markers()
     return [batch for batch in batches if not batch.attributes & CONTROL]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import select
 import socket
 import ssl
@@ -14,6 +13,7 @@ from typing import Any, Self, TypeVar
 from moldau.client.errors import NotListening, ResponseTimeout, TlsFailed, Unreachable
 from moldau.client.net.authentication import can_log_in, mechanism_of, sasl_dialogue, tls_context
 from moldau.client.net.client_protocol import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
+from moldau.client.net.receive_buffers import ReusedBuffer, new_buffer
 from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
@@ -24,13 +24,6 @@ _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RE
 # Connections are reused only up to this age. The limit lets a password change take effect, and avoids connections that
 # a firewall has dropped.
 _REUSE_S = 60.0
-
-# Large responses are read into uninitialized memory. `bytearray(size)` would fill the buffer with zeros first, which
-# adds about 50% to the time for receiving the response.
-_UNCLEARED_FROM_BYTES = 1 << 16
-_uncleared_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
-    ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
-)
 
 
 class BrokerConnection:
@@ -150,13 +143,16 @@ class BrokerConnection:
         except OSError as error:
             raise self._lost(error) from None
 
-    def receive(self, awaited: PendingResponse, response: type[R]) -> R:
+    def receive(self, awaited: PendingResponse, response: type[R], memory: ReusedBuffer | None = None) -> R:
         """Wait for the response to `awaited`, which must be the oldest request in flight.
 
         Raise Unreachable or CorruptData on failure.
         """
         try:
-            frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
+            self._fill(head := bytearray(SIZE.size))
+            size = frame_size(head)
+            frame = new_buffer(size) if memory is None else memory.take(size)
+            self._fill(frame)
         except CorruptData:
             self.is_broken = True
             raise
@@ -198,15 +194,13 @@ class BrokerConnection:
     def close(self) -> None:
         self._socket.close()
 
-    def _read_exactly(self, size: int) -> bytearray:
-        buffer: bytearray = bytearray(size) if size < _UNCLEARED_FROM_BYTES else _uncleared_bytearray(None, size)
+    def _fill(self, buffer: bytearray | memoryview) -> None:
         rest = memoryview(buffer)
         while rest:
             count = self._socket.recv_into(rest)
             if not count:
                 raise OSError("closed by the broker")
             rest = rest[count:]
-        return buffer
 
 
 def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str, str]) -> None:

@@ -36,7 +36,7 @@ class PendingResponse(NamedTuple):
     version: int
     correlation_id: int
 
-    def decode(self, frame: bytes | bytearray, response: type[R]) -> R:
+    def decode(self, frame: bytes | bytearray | memoryview, response: type[R]) -> R:
         """Decode the response from a frame without its size prefix. Raise CorruptData if it is malformed."""
         start = parse_response_header(frame, self.correlation_id, self.api.flexible_response(self.version))
         return decoder(response, self.version)(frame, start, len(frame))[0]

@@ -97,6 +97,9 @@ class HeaderSpans(NamedTuple):
         return bool(kernels.may_have_header(*self.spans, np.frombuffer(name.encode(), np.uint8)))
 
     def to_column(self) -> pl.Series:
+        if len(self.first_bytes) < SPANS_MIN:
+            cells = zip(self.first_bytes.tolist(), self.spans.to_list(), strict=True)
+            return pl.Series([cell and first.to_bytes() + cell[1:] for first, cell in cells], dtype=pl.Binary)
         data, bounds = self.spans.concatenated()
         present = self.spans.sizes > 0
         data[bounds[:-1][present]] = self.first_bytes[present]
@@ -289,12 +292,12 @@ def columns(part: FetchedPartition) -> RecordColumns:
 
 def merged_columns(parts: Sequence[FetchedPartition], *, uses_kernels: bool) -> tuple[RecordColumns, Numbers]:
     """Decode the fetched batches of several partitions together. Return the records, and the partition of each."""
-    numbers = [part.partition for part in parts]
+    numbers = np.array([part.partition for part in parts])
     if uses_kernels and (kernels := load_kernels()) is not None:
-        records, is_new = _compiled(parts, kernels)
-        return records, np.repeat(numbers, list(map(record_count, parts)))[is_new]
+        records, part_indexes = _compiled(parts, kernels)
+        return records, numbers[part_indexes]
     by_part = [list(part.records()) for part in parts]
-    return _from_records(list(chain.from_iterable(by_part))), np.repeat(numbers, list(map(len, by_part)))
+    return _from_records(list(chain.from_iterable(by_part))), numbers.repeat(list(map(len, by_part)))
 
 
 def record_count(part: FetchedPartition) -> int:
@@ -318,16 +321,16 @@ def _from_records(records: Sequence[Any]) -> RecordColumns:
     )
 
 
-def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[RecordColumns, npt.NDArray[np.bool_]]:
+def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[RecordColumns, Numbers]:
     """Decode fetched batches into columns with the Numba kernels, skipping records before the fetch positions.
 
-    Also return, for each record of the batches, whether it was kept.
+    Also return, for each record, the index of its part.
     """
     runs: list[Batches] = [part.batches for part in parts]
     if BatchTable not in map(type, runs):  # Each run has a fixed cost, and live input has many parts of one batch.
         runs = [list(chain.from_iterable(runs))]
     data, ends = decompressed(runs)
-    batches = np.concatenate(list(map(header_rows, runs)))
+    batches = header_rows(runs[0]) if len(runs) == 1 else np.concatenate(list(map(header_rows, runs)))
     counts = list(map(record_count, parts))
     if not 0 <= (count := sum(counts)) <= len(data):
         raise CorruptData(f"batches of {len(data)} bytes cannot hold {count} records")
@@ -339,5 +342,10 @@ def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[R
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
     cells = HeaderSpans(headers, first_bytes) if headers.sizes.max(initial=0) > 0 else None
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
-    new = offsets >= np.repeat([part.position for part in parts], counts)
-    return records if new.all() else records.only(np.flatnonzero(new)), new
+    part_indexes = np.arange(len(parts)).repeat(counts)
+    is_old = offsets < (
+        parts[0].position if len(parts) == 1 else np.array([part.position for part in parts])[part_indexes]
+    )
+    if not np.count_nonzero(is_old):
+        return records, part_indexes
+    return records.only(np.flatnonzero(~is_old)), part_indexes[~is_old]

@@ -234,8 +234,8 @@ def test_a_fenced_writer_adds_nothing_to_its_successor(program: Program, before:
 def lose_response(monkeypatch: pytest.MonkeyPatch, requests: list[Any], number: int) -> None:
     receive = BrokerConnection.receive
 
-    def lose(link: BrokerConnection, awaited: Any, response: Any) -> Any:
-        result = receive(link, awaited, response)
+    def lose(link: BrokerConnection, awaited: Any, response: Any, *memory: Any) -> Any:
+        result = receive(link, awaited, response, *memory)
         if response is ProduceResponse and len(requests) == number:
             link.close()
             raise Unreachable("the connection broke")
