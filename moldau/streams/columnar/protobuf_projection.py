@@ -24,7 +24,7 @@ from moldau.streams.columnar.binary import Flags
 from moldau.streams.columnar.binary_cells import Cells, Unusual
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.decompression import Octets
-from moldau.streams.columnar.projection import Columns, unusual_indexes
+from moldau.streams.columnar.projection_protocol import Columns, unusual_indexes
 from moldau.streams.columnar.protobuf_plan import DATE, DECIMAL, MAX_DEPTH, TIMESTAMP, Path, ProtobufPlan
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.columnar.text_columns import from_text

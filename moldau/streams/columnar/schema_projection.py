@@ -20,7 +20,7 @@ from moldau.serialization.wire_format import prefix_size
 from moldau.streams.columnar.avro_projection import AvroProjection
 from moldau.streams.columnar.binary_cells import Unusual
 from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.columnar.projection import Columns, Projection, interleaved
+from moldau.streams.columnar.projection_protocol import Columns, Projection, interleaved
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.field_types import FieldType
 

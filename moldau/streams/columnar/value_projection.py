@@ -23,14 +23,12 @@ from moldau.streams.columnar.model_hooks import read_external
 from moldau.streams.columnar.projection import (
     MAX_FIELDS,
     PARSED_CLASSES,
-    Columns,
     JsonProjection,
     NestedReader,
-    fewest_unusual,
     has_plain_decoding,
-    inner_columns,
     needed_fields,
 )
+from moldau.streams.columnar.projection_protocol import Columns, fewest_unusual, inner_columns
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after

@@ -24,7 +24,8 @@ from moldau.streams.columnar.dataclass_defaults import writing_defaults
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
-from moldau.streams.columnar.projection import Projection, needed_fields
+from moldau.streams.columnar.projection import needed_fields
+from moldau.streams.columnar.projection_protocol import Projection
 from moldau.streams.columnar.records import SPANS_MIN, RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror

@@ -12,7 +12,8 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, json_payload
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.projection import MAX_FIELDS, Columns, JsonProjection, fewest_unusual
+from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
+from moldau.streams.columnar.projection_protocol import Columns, fewest_unusual
 from moldau.streams.columnar.records import RecordColumns, ValueSpans, load_kernels
 from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type

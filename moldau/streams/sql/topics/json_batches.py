@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader, json_payload
-from moldau.streams.columnar.projection import Projection
+from moldau.streams.columnar.projection_protocol import Projection
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.columnar.value_decoders import RecordDecoder

@@ -16,7 +16,7 @@ from moldau.serialization.schema_cache import CachedSchema
 from moldau.serialization.schemas.avro.types import AvroEnum, AvroRecord, AvroType, AvroUnion
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.columnar.projection import Columns, Projection
+from moldau.streams.columnar.projection_protocol import Columns, Projection
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.columnar.schema_projection import SchemaProjection, binary_projection, written_type
 from moldau.streams.dsl.values.field_types import FieldType
