@@ -19,6 +19,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.columnar.binary_views import grouped_values, views_of
 from moldau.streams.columnar.decompression import Octets
 from moldau.streams.columnar.frames import QUERY_ROWS, constant_column, frame_of, take_columns
 from moldau.streams.columnar.grouping import few_groups, find_groups
@@ -60,6 +61,10 @@ def nulls(size: int) -> pl.Series:
 def taken(column: pl.Series, at: Numbers) -> pl.Series:
     """Return the values of a binary column at the given indexes. The index -1 gives null."""
     if len(at) and at[at.argmin()] < 0:
+        if len(at) >= QUERY_ROWS and len(column):
+            import pyarrow as pa
+
+            return column.rechunk()[arrow_column(pa.uint32(), at >= 0, np.maximum(at, 0).astype(np.uint32))]
         column, at = pl.concat([_NULL, column]), at + 1
     return take_columns([column], at)[0]
 
@@ -96,7 +101,22 @@ def first_indexes(*columns: pl.Series | Numbers) -> Numbers:
 
 def numbered(*columns: pl.Series | Numbers) -> tuple[Numbers, Numbers]:
     """Group equal rows, and number the groups. Return each group's first row index, and each row's group number."""
-    return few_groups(columns) or find_groups(frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)]))
+    if groups := few_groups(columns):
+        return groups
+    values = [column for column in columns if isinstance(column, pl.Series) and column.dtype == pl.Binary]
+    if not values or len(values[0]) < VIEWS_MIN or (kernels := load_kernels("span_kernels")) is None:
+        return find_groups(frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)]))
+    others = [column for column in columns if not isinstance(column, pl.Series) or column.dtype != pl.Binary]
+    return grouped_values(_codes(others, len(values[0])), values, kernels)
+
+
+def _codes(columns: Sequence[pl.Series | Numbers], count: int) -> Numbers:
+    """Return a number for each row, which is equal exactly for equal rows."""
+    if not columns:
+        return np.zeros(count, np.int64)
+    if len(columns) == 1 and (numbers := np.array(columns[0])).dtype == np.int64:
+        return numbers
+    return numbered(*columns)[1]
 
 
 def last_indexes(*columns: pl.Series | Numbers) -> Numbers:
@@ -118,20 +138,11 @@ def spans_of(column: pl.Series, prefix: bytes = b"", suffix: bytes = b"") -> Val
             return spans_of_list(values)
         data, begins, sizes = spans_of_list([prefix + (value or b"") + suffix for value in values])
         return ValueSpans(data, begins, np.where(are_null(column), -1, sizes - len(suffix)))
-    # Rename the column, because Arrow does not allow NUL in a name.
-    array = column.rechunk().alias("").to_arrow(compat_level=pl.CompatLevel.newest())
-    validity, view_buffer, *buffers = array.buffers()
-    rows = slice(array.offset, array.offset + len(column))
-    views = np.frombuffer(view_buffer, np.uint32).reshape(-1, 4)[rows]
-    sizes = views[:, 0].astype(np.int64)
-    size = int(sizes.sum())
-    if column.null_count():
-        sizes[np.unpackbits(np.frombuffer(validity, np.uint8), bitorder="little")[rows] == 0] = -1
-        size = int(sizes.sum()) + column.null_count()
-    distances = np.array([buffer.address if buffer else 0 for buffer in buffers], np.int64) - views.ctypes.data
-    data = np.empty(size + len(sizes) * (len(prefix) + len(suffix)), np.uint8)
+    views = views_of(column)
+    sizes = views.sizes
+    data = np.empty(int(sizes.sum()) + column.null_count() + len(sizes) * (len(prefix) + len(suffix)), np.uint8)
     begins = np.empty(len(sizes), np.int64)
-    kernels.read_views(views, views.view(np.uint8).ravel(), distances, sizes, prefix, suffix, data, begins)
+    kernels.read_views(*views, prefix, suffix, data, begins)
     return ValueSpans(data, begins, sizes + len(prefix) if prefix else sizes)
 
 

@@ -8,7 +8,8 @@ from functools import cache
 
 import numpy as np
 
-from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.records import Numbers, ValueSpans
 
 
 def hashes_of(values: ValueSpans) -> Numbers:

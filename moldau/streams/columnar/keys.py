@@ -19,6 +19,7 @@ import polars as pl
 from moldau.core.protocol.partitioner import cached_partition_of, partition_of
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_columns
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.serde import key_of
 
 NULL_GROUP = rb"\N"
@@ -151,6 +152,9 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
         by_key = {key: cached_partition_of(key, partitions) for key in set(listed)}
         return np.fromiter(map(by_key.__getitem__, listed), np.int64, len(listed))
     data, begins, sizes = spans_of(keys)
+    if (kernels := load_kernels("span_kernels")) is not None:
+        kernels.murmur2(data, begins, sizes, int(_SEED), int(_M), result)
+        return (result & 0x7FFF_FFFF) % partitions
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)
         if len(places) < _KEYS_MIN:

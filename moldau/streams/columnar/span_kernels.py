@@ -1,18 +1,21 @@
-"""Numba kernels that convert `ValueSpans` to and from Arrow's binary views, and encode them as Kafka records.
+"""Numba kernels that copy, group, hash and encode byte strings, which are `ValueSpans` or Arrow's binary views.
 
-A view has four 32-bit integers, of which the first is the value's size. A value of up to 12 bytes follows in the view.
-Otherwise the view has the value's first four bytes, the number of its buffer, and its position in that buffer.
+A view has four 32-bit integers, of which the first is the value's size. A value of up to 12 bytes follows in the view,
+padded with zeros. Otherwise the view has the value's first four bytes, its buffer, and its position in that buffer.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from moldau.streams.columnar.jit import copy_bytes, prefetch, scanner
+import numpy as np
+
+from moldau.streams.columnar.jit import byte_at, copy_bytes, prefetch, scanner, word_at
 
 _VIEW_BYTES = 16
 _INLINE_BYTES = 12
-_AHEAD_VALUES = 8
+_AHEAD_VALUES = 16
+_UINT32 = (1 << 32) - 1
 
 
 @scanner
@@ -41,10 +44,7 @@ def _position(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
 def read_views(
     views: Any, view_bytes: Any, buffers: Any, sizes: Any, prefix: Any, suffix: Any, target: Any, begins: Any
 ) -> None:
-    """Copy the value of each view into `target`, between a prefix and a suffix. Fill `begins` with their positions.
-
-    `buffers` has the distance of each buffer from `view_bytes`. `sizes` has -1 for null.
-    """
+    """Copy the value of each view into `target`, between a prefix and a suffix. `begins` gets the positions."""
     to = 0
     for index in range(len(sizes)):
         prefetch(view_bytes, _position(views, buffers, sizes, min(index + _AHEAD_VALUES, len(sizes) - 1)))
@@ -58,6 +58,88 @@ def read_views(
         for at in range(len(suffix)):
             target[to + at] = suffix[at]
         to += len(suffix)
+
+
+@scanner
+def are_equal(ours: Any, at: int, theirs: Any, other: int, size: int) -> bool:
+    """Compare `size` bytes of two buffers, from the end, where similar rows and keys tend to differ."""
+    if size >= 8:
+        while size > 8 and word_at(ours, at + size - 8) == word_at(theirs, other + size - 8):
+            size -= 8
+        return size <= 8 and word_at(ours, at) == word_at(theirs, other)
+    while size > 0 and byte_at(ours, at + size - 1) == byte_at(theirs, other + size - 1):
+        size -= 1
+    return size == 0
+
+
+@scanner
+def _mixed(hashed: Any, word: Any, multiplier: Any) -> Any:
+    hashed = (hashed ^ word) * multiplier
+    return hashed ^ hashed >> np.uint64(32)
+
+
+@scanner
+def _compared_span(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
+    """Return the position and the size of a value. A short value includes its padding, and null is empty."""
+    return _position(views, buffers, sizes, index), max(sizes[index], _INLINE_BYTES) if sizes[index] > 0 else 0
+
+
+@scanner
+def number_views(
+    views: Any,
+    view_bytes: Any,
+    buffers: Any,
+    sizes: Any,
+    earlier: Any,
+    multiplier: Any,
+    bits: int,
+    slots: Any,
+    firsts: Any,
+    numbers: Any,
+) -> int:
+    """Group the rows that have equal values and equal numbers in `earlier`. The rest is as in `kernels.number_rows`."""
+    for row in range(len(sizes)):
+        prefetch(view_bytes, _position(views, buffers, sizes, min(row + _AHEAD_VALUES, len(sizes) - 1)))
+        begin, size = _compared_span(views, buffers, sizes, row)
+        hashed = _mixed(np.uint64(earlier[row]) * multiplier, np.uint64(sizes[row]), multiplier)
+        for at in range(0, size, 8):
+            hashed = _mixed(hashed, word_at(view_bytes, begin + min(at, size - 8)), multiplier)
+        numbers[row] = hashed * multiplier >> np.uint64(64 - bits)
+    count = 0
+    for row in range(len(sizes)):
+        slot = numbers[row]
+        while slots[slot]:
+            first = firsts[slots[slot] - 1]
+            if earlier[first] == earlier[row] and sizes[first] == sizes[row]:
+                begin, size = _compared_span(views, buffers, sizes, row)
+                if are_equal(view_bytes, begin, view_bytes, _position(views, buffers, sizes, first), size):
+                    break
+            slot = slot + 1 & len(slots) - 1
+        if not slots[slot]:
+            firsts[count] = row
+            count += 1
+            slots[slot] = count
+        numbers[row] = slots[slot] - 1
+    return count
+
+
+@scanner
+def murmur2(data: Any, begins: Any, sizes: Any, seed: int, factor: int, hashes: Any) -> None:
+    """Compute Kafka's hash of each key."""
+    for index in range(len(sizes)):
+        hashed = seed ^ sizes[index]
+        for start in range(0, sizes[index], 4):
+            count = min(4, sizes[index] - start)
+            block = 0
+            for at in range(count):
+                block |= byte_at(data, begins[index] + start + at) << 8 * at
+            if count == 4:
+                block = block * factor & _UINT32
+                hashed = (hashed * factor ^ (block ^ block >> 24) * factor) & _UINT32
+            else:
+                hashed = (hashed ^ block) * factor & _UINT32
+        hashed = (hashed ^ hashed >> 13) * factor & _UINT32
+        hashes[index] = hashed ^ hashed >> 15
 
 
 @scanner

@@ -10,6 +10,7 @@ from numba import types
 from numba.extending import intrinsic
 
 from moldau.streams.columnar.jit import byte_at, copy_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.span_kernels import are_equal
 
 _LOW = (1 << 31) - 1
 _GROUP_KEYS = 64  # The cache misses of this many lookups overlap.
@@ -40,18 +41,6 @@ def hash_values(function: int, address: int, begins: Any, sizes: Any, hashes: An
 
 
 @scanner
-def _are_equal(ours: Any, at: int, theirs: Any, other: int, size: int) -> bool:
-    """Compare `size` bytes of two buffers, from the end, where similar rows and keys tend to differ."""
-    while size >= 8:
-        size -= 8
-        if word_at(ours, at + size) != word_at(theirs, other + size):
-            return False
-    while size > 0 and byte_at(ours, at + size - 1) == byte_at(theirs, other + size - 1):
-        size -= 1
-    return size == 0
-
-
-@scanner
 def find_entries(
     slots: Any, entries: Any, data: Any, keys: Any, begins: Any, sizes: Any, hashes: Any, first: int, latest: Any
 ) -> None:
@@ -74,7 +63,7 @@ def find_entries(
             while slots[at]:
                 if slots[at] >> 31 == code:
                     entry = entries[slots[at] & _LOW]
-                    if entry.key == sizes[index] and _are_equal(data, entry.begin, keys, begins[index], sizes[index]):
+                    if entry.key == sizes[index] and are_equal(data, entry.begin, keys, begins[index], sizes[index]):
                         break
                 at = at + 1 & mask
             latest[index] = slots[at] & _LOW
@@ -162,7 +151,7 @@ def edit_pages(pages: Any, rows: Any, edits: Any, most: int, items: Any, results
             size = row_sizes[row]
             item = 0
             while item < old_length and not (
-                items[item, 1] == size and _are_equal(data, items[item, 0], row_data, begin, size)
+                items[item, 1] == size and are_equal(data, items[item, 0], row_data, begin, size)
             ):
                 item += 1
             if item == old_length:

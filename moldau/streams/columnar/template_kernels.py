@@ -62,6 +62,7 @@ def split(data: Any, begins: Any, sizes: Any, text_begins: Any, text_sizes: Any,
 def integers(data: Any, begins: Any, numbers: Any) -> None:
     """Parse the JSON values at `begins` into `numbers`. Null gives 0, and any other non-integer gives -1."""
     for record in range(len(begins)):
+        prefetch(data, begins[min(record + 16, len(begins) - 1)] + 8)
         kind, number, end = number_at(data, begins[record])
         numbers[record] = number if kind == INTEGER and end >= 0 else (byte_at(data, begins[record]) == _N) - 1
 

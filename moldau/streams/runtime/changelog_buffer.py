@@ -16,7 +16,8 @@ from moldau.client.model import PartitionKey
 from moldau.client.producer.open_batch import BATCH_BYTES, EncodedBatch, OutgoingBatch, RecordTuple
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch, pack_batch
 from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans
-from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.engine.error_handling import OffsetCallback
 
 CHUNK_RECORDS_MIN = 1024  # A shorter list is not worth loading the compiled encoder.

@@ -16,7 +16,9 @@ import numpy.typing as npt
 
 from moldau.streams.columnar.binary import Flags, zipped
 from moldau.streams.columnar.hashes import hashes_of
-from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.records import Numbers, ValueSpans
+from moldau.streams.state.growing_array import resized
 
 _LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
@@ -24,6 +26,7 @@ _MOVED_ENTRIES = 1 << 14
 _MOVED_BYTES = 1 << 19  # Data is moved in pieces that fit into the CPU cache.
 _KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
+_KEPT_BYTES = 4 << 20
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
 _ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
 _ONE_ENTRY = Struct("=qiii")
@@ -154,11 +157,9 @@ class PackedEntries:
         self.count, self.size = first + count, begin + size
         if self.count <= len(self.entries) and self.size <= len(self._data):
             return first, begin
-        for array, used in (self.entries, self.count), (self._data, self.size):
-            if used > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
-                spare = max(used // 32, min(used // 4, _SPARE_BYTES // array.itemsize))
-                array.resize(used + spare, refcheck=False)
-                self._renew_views()
+        self.entries = _with_room(self.entries, self.count)
+        self._data = _with_room(self._data, self.size)
+        self._renew_views()
         return first, begin
 
     def _place(self, slots: Numbers) -> None:
@@ -200,9 +201,8 @@ class PackedEntries:
         self.count, self.size = 1, 0
         for start in range(0, len(is_kept), step):
             self._move(entries[start : start + step].compress(is_kept[start : start + step]))
-        # Keep room for the garbage until the next compaction, because new memory costs a page fault for each page.
-        for array, used in (self.entries, self.count), (self._data, self.size):
-            array.resize(min(len(array), used + used // 4), refcheck=False)
+        self.entries = _trimmed(self.entries, self.count)
+        self._data = _trimmed(self._data, self.size)
         self._renew_views()
         self.garbage_bytes = 0
 
@@ -215,6 +215,18 @@ class PackedEntries:
         self.entries[self.count : self.count + len(rows)] = rows
         self.count += len(rows)
         self.size += len(data)
+
+
+def _with_room(array: npt.NDArray[Any], used: int) -> npt.NDArray[Any]:
+    """Return an array that has at least `used` items."""
+    if used <= len(array):
+        return array
+    return resized(array, used + max(used // 32, min(used // 4, _SPARE_BYTES // array.itemsize)))
+
+
+def _trimmed(array: npt.NDArray[Any], used: int) -> npt.NDArray[Any]:
+    """Free an array's unused end. Some of it stays for later garbage, because new memory costs page faults."""
+    return resized(array, min(len(array), used + min(used // 4, _KEPT_BYTES // array.itemsize)))
 
 
 def _sizes(entries: npt.NDArray[Any]) -> Numbers:

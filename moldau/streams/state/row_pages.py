@@ -12,7 +12,8 @@ from typing import NamedTuple
 import numpy as np
 
 from moldau.streams.columnar.binary import spans_of_list
-from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.records import Numbers, ValueSpans
 
 _LENGTH = Struct(">i")
 _HEAD = Struct("<iq")  # the size of a row, and its count

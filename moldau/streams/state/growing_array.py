@@ -1,0 +1,49 @@
+"""Resizes the arrays of large stores without copying them each time.
+
+A large array lies at the start of a larger anonymous mapping, whose unused part takes no memory. Where Linux offers
+huge pages, they spare a store most of its page faults, and a lookup most of its TLB misses.
+"""
+
+from __future__ import annotations
+
+import mmap
+from contextlib import suppress
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+MAPPED_FROM_BYTES = 4 << 20
+_HUGE_PAGE = 2 << 20
+_RESERVE_FACTOR = 4
+
+
+def resized(array: npt.NDArray[Any], length: int) -> npt.NDArray[Any]:
+    """Return an array with another length, whose new items are undefined. `array` and its views become invalid."""
+    size = length * array.itemsize
+    mapping: Any = array.base
+    if mapping is None and size < MAPPED_FROM_BYTES:
+        array.resize(length, refcheck=False)
+        return array
+    if mapping is None or size > len(mapping):
+        mapping = _moved(array, _whole_pages(_RESERVE_FACTOR * size))
+    elif size < array.nbytes and _whole_pages(size) < len(mapping):
+        mapping.madvise(mmap.MADV_DONTNEED, _whole_pages(size))
+    return np.ndarray(length, array.dtype, mapping)
+
+
+def _moved(array: npt.NDArray[Any], capacity: int) -> mmap.mmap:
+    """Move an array to a new mapping. Free the old memory on the way, so that the array never exists twice."""
+    mapping = mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE)
+    with suppress(AttributeError, OSError):  # The system may lack huge pages.
+        mapping.madvise(mmap.MADV_HUGEPAGE)
+    old: Any = array.base
+    for start in range(0, array.nbytes, _HUGE_PAGE):
+        mapping.write(array.view(np.uint8)[start : start + _HUGE_PAGE].data)
+        if old is not None:
+            old.madvise(mmap.MADV_DONTNEED, start, _HUGE_PAGE)
+    return mapping
+
+
+def _whole_pages(size: int) -> int:
+    return -(-size // _HUGE_PAGE) * _HUGE_PAGE
