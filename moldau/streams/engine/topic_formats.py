@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache, cached_property, partial
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -34,7 +34,7 @@ from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.row_formats import ProjectingDecoder, RowFormat, ValueDecoder, row_format
+from moldau.streams.dsl.values.row_formats import RowFormat, ValueDecoder, row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,
@@ -238,8 +238,7 @@ class TopicFormats:
             return None
         registry = None if source.format == JSON else self.registry.of_topic(source.topic)
         if (rows := row_format(root.value.type)) is not None:
-            decoder = cast(ProjectingDecoder, rows.decoder(json_payload))
-            return None if rows.key_columns else decoder.projection(needed, registry)
+            return None if rows.key_columns else rows.projection(needed, registry)
         if registry is None:
             return projection_of(root)
         from moldau.streams.columnar.class_schemas import class_projection

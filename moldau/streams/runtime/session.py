@@ -22,6 +22,7 @@ from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
+from moldau.streams.columnar.batch_table import indexed_batches
 from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.engine import Partition, StreamEngine
@@ -101,7 +102,8 @@ class WorkerSession:
         )
         self._ends_itself = worker.once and worker.ends_itself
         has_tables = any(step.is_table for step in worker.plan.steps)
-        reader = partial(BulkReader, max_wait_ms=_ONCE_FETCH_WAIT_MS if self._ends_itself else _FETCH_WAIT_MS)
+        wait_ms = _ONCE_FETCH_WAIT_MS if self._ends_itself else _FETCH_WAIT_MS
+        reader = partial(BulkReader, max_wait_ms=wait_ms, parse_batches=indexed_batches)
         self._reader = (
             reader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
             if options.memory_bytes < _SMALL_BUDGET_BYTES

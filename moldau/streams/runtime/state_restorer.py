@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import sys
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from functools import partial
 from typing import TextIO
@@ -17,7 +18,7 @@ from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.consumer.fingerprints import read_identities
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.pipeline.reports import RestoreProgress
-from moldau.core.protocol.batch import RecordBatch
+from moldau.streams.columnar.batch_table import running_counts
 from moldau.streams.columnar.records import columns
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
 from moldau.streams.state.changelog import Changelog, Pair, TimedPairs
@@ -185,12 +186,15 @@ def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:
     """Split a partition's fetched records at batch boundaries. `most` is the approximate record count per piece."""
-    position, batches, count = part.position, list[RecordBatch](), 0
-    for batch in part.batches:
-        if batches and count + batch.count > most:
-            upto = batches[-1].next_offset
-            yield part._replace(position=position, next_position=upto, batches=batches)
-            position, batches, count = upto, [], 0
-        batches.append(batch)
-        count += batch.count
-    yield part if len(batches) == len(part.batches) else part._replace(position=position, batches=batches)
+    if len(part.batches) <= 1:
+        yield part
+        return
+    counts = running_counts(part.batches)
+    position = part.position
+    start = 0
+    while (stop := max(bisect_right(counts, counts[start] + most) - 1, start + 1)) < len(part.batches):
+        upto = part.batches[stop - 1].next_offset
+        yield part._replace(position=position, next_position=upto, batches=part.batches[start:stop])
+        position = upto
+        start = stop
+    yield part._replace(position=position, batches=part.batches[start:]) if start else part

@@ -18,6 +18,7 @@ from moldau.client.consumer.position_check import ReaderPosition, check_position
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.streams.columnar.batch_table import total_size
 from moldau.streams.columnar.records import columns
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.registry_gate import RegistryGate
@@ -119,7 +120,7 @@ class TableBarrier:
             del self._held[place]
             if place not in self._reader.positions:
                 self._reader.seek({place: released[-1].next_position})
-        elif sum(len(batch.data()) for part, _ in held for batch in part.batches) > _HELD_BYTES:
+        elif sum(total_size(part.batches) for part, _ in held) > _HELD_BYTES:
             self._reader.forget([place])
         return released
 

@@ -34,13 +34,6 @@ class ValueDecoder(Protocol):
         """Decode the values. Raise Broken if one is invalid."""
 
 
-class ProjectingDecoder(ValueDecoder, Protocol):
-    """The decoder of a `RowFormat`, which can also read columns."""
-
-    def projection(self, needed: Sequence[str], registry: StructRegistry | None) -> Projection | None:
-        """Return a reader of only the `needed` fields, if possible. Without a registry, the values are plain JSON."""
-
-
 class RowFormat(Protocol):
     """Converts between the rows of a generated class and their encoding in a user's topic.
 
@@ -77,6 +70,9 @@ class RowFormat(Protocol):
         """
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
+
+    def projection(self, needed: Sequence[str], registry: StructRegistry | None) -> Projection | None:
+        """Return a reader of only the `needed` fields, if possible. Without a registry, the values are plain JSON."""
 
     def captured_types(self) -> Mapping[str, mi.Type]:
         """Return the required types of a change event's columns. Convert the columns before calling `row()`."""

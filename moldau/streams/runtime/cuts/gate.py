@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.client.model import PartitionKey
+from moldau.streams.columnar.batch_table import total_size
 
 Offsets = Mapping[PartitionKey, int]
 
@@ -89,7 +90,7 @@ class CutGate:
 
     def hold(self, part: FetchedPartition) -> None:
         self._held.setdefault(part[:2], deque()).append(part)
-        self._held_bytes[part[:2]] += _size(part)
+        self._held_bytes[part[:2]] += total_size(part.batches)
 
     def remove(self, partitions: Iterable[PartitionKey]) -> list[FetchedPartition]:
         """Remove and return all held records of these partitions."""
@@ -139,7 +140,7 @@ class CutGate:
         for partition, parts in sorted(self._held.items()):  # the session merges adjacent parts of a topic
             while parts and (part := _take_before(parts, ends[partition])):
                 released.append(part)
-                self._held_bytes[partition] -= _size(part)
+                self._held_bytes[partition] -= total_size(part.batches)
             if not parts:
                 del self._held[partition]
         return released
@@ -156,10 +157,6 @@ class CutGate:
         if self.target is not None and is_at_cut:
             self._step_start = sum(self.target.ends.values())
         return is_at_cut
-
-
-def _size(part: FetchedPartition) -> int:
-    return sum(batch.size for batch in part.batches)
 
 
 def _take_before(parts: deque[FetchedPartition], end: int) -> FetchedPartition | None:

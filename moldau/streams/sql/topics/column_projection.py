@@ -14,7 +14,7 @@ from moldau.serialization.changes.payloads import UNREADABLE, Payload, json_payl
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.projection_protocol import Columns, fewest_unusual
-from moldau.streams.columnar.records import RecordColumns, ValueSpans, load_kernels
+from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.sql.topics.field_check import FieldCheck
@@ -119,9 +119,8 @@ class ColumnProjection:
                 value = value_type(_flat_struct(rows, time))
                 self._projections.append(JsonProjection(value, names, kernels, checks_case=True, as_text=self._texts))
 
-    def read(self, values: ValueSpans | RecordColumns) -> Columns | None:
+    def read(self, values: ValueSpans) -> Columns | None:
         """Return the needed columns of a batch, or None if the records must be decoded one by one."""
-        values = values.all_spans() if isinstance(values, RecordColumns) else values
         for projection in self._projections:
             if (columns := projection.read(values)) is not None:
                 return self._checked(columns) if self._starts_with_row(values) else None

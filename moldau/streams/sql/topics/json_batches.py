@@ -5,27 +5,18 @@ A batch that the fast paths cannot handle is decoded row by row.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader, json_payload
-from moldau.streams.columnar.projection_protocol import Projection
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.columnar.value_decoders import RecordDecoder
 from moldau.streams.sql.topics.column_projection import (
     ENVELOPE,
-    ColumnProjection,
     DeclaredRows,
     integer_ranges,
-    is_plain,
 )
-
-if TYPE_CHECKING:
-    from moldau.serialization.structs.registry import StructRegistry
-
-__all__ = ["ColumnProjection", "RowDecoder", "is_plain"]
 
 
 class RowDecoder(RecordDecoder):
@@ -61,10 +52,3 @@ class RowDecoder(RecordDecoder):
                 return None
         required = (attrgetter(self._rows.attributes[column]) for column in self._rows.required)
         return None if any(None in map(field, values) for field in required) else values
-
-    def projection(self, needed: Sequence[str], registry: StructRegistry | None) -> Projection | None:
-        if registry is None:
-            return ColumnProjection(self._rows, needed)
-        from moldau.streams.sql.topics.schema_batches import schema_projection
-
-        return schema_projection(self._rows, needed, registry)

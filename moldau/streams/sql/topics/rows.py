@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
 import msgspec
-import polars as pl
 from duckdb.sqltypes import DuckDBPyType
 from msgspec import inspect as mi
 from msgspec.structs import astuple
@@ -21,12 +20,13 @@ from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.projection_protocol import Projection
 from moldau.streams.columnar.serde import to_json
 from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ValueDecoder
+from moldau.streams.sql.topics.column_projection import ColumnProjection, is_plain
 from moldau.streams.sql.topics.field_check import FieldCheck
-from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
+from moldau.streams.sql.topics.json_batches import RowDecoder
 from moldau.streams.sql.topics.options import TEXT
 from moldau.streams.sql.topics.value_readers import folded, is_json, narrowed_rule, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
@@ -35,6 +35,7 @@ from moldau.worker.class_fields import ROW_FORMAT
 
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema
+    from moldau.serialization.structs.registry import StructRegistry
 
 _BINARY_KEY_BYTES = 4  # the size of the shortest binary key that is detected, a Java int
 # In these formats, a JSON column is written as a plain string, and no schema marks it as JSON.
@@ -218,8 +219,12 @@ class SqlRows:
     def decoder(self, read: PayloadReader) -> ValueDecoder:
         return RowDecoder(self, read)
 
-    def json_projection(self, needed: Sequence[str]) -> Callable[[RecordColumns], dict[str, pl.Series] | None]:
-        return ColumnProjection(self, needed).read
+    def projection(self, needed: Sequence[str], registry: StructRegistry | None) -> Projection | None:
+        if registry is None:
+            return ColumnProjection(self, needed)
+        from moldau.streams.sql.topics.schema_batches import schema_projection
+
+        return schema_projection(self, needed, registry)
 
     def captured_types(self) -> Mapping[str, mi.Type]:
         """Return the type to which each column of a change event is converted before `row` reads it."""
