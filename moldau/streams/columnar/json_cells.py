@@ -13,6 +13,8 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.binary_views import views_of
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, FieldType
 
@@ -39,12 +41,19 @@ def canonical_cells(cells: pl.Series, kind: FieldType, annotation: Any) -> pl.Se
     """Rewrite a column that was read from JSON in msgspec's notation. Return None if a cell violates `annotation`."""
     if without_none(annotation) is cell_class(kind):
         return cells
-    if kind.family in _CANONICAL and cells.str.contains(_CANONICAL[kind.family]).all():
+    if _are_canonical(cells, kind.family):
         return cells
     try:
         return cells_of(msgspec.convert(cells.to_list(), list[annotation | None]), kind)
     except msgspec.ValidationError:
         return None
+
+
+def _are_canonical(cells: pl.Series, family: str) -> bool:
+    """Return whether msgspec is known to write all these texts back unchanged."""
+    if family == "uuid" and len(cells) >= ROWS_MIN and (kernels := load_kernels("span_kernels")) is not None:
+        return bool(kernels.are_uuids(*views_of(cells.cast(pl.Binary))))
+    return family in _CANONICAL and cells.str.contains(_CANONICAL[family]).all()
 
 
 def parsed_cells(cells: pl.Series, kind: FieldType) -> pl.Series | None:

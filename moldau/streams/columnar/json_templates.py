@@ -91,7 +91,9 @@ class Matches:
         cells, count = [self.cells[output.path] for output in outputs], len(self.at)
         parts = zip(texts, [*cells, -1], [*(output.rule for output in outputs), CellRule(0)], strict=True)
         steps = np.array([(len(text), cell, self._skips[cell], *rule) for text, cell, rule in parts], _STEP)
-        size = np.diff(self._bounds.sum(axis=0))[cells].sum() + count * (steps["text_size"] + _GROWTH_BYTES).sum()
+        size = (
+            np.diff(np.einsum("ij->j", self._bounds))[cells].sum() + count * (steps["text_size"] + _GROWTH_BYTES).sum()
+        )
         out, ends, gaps = np.empty(size, "u1"), np.zeros(count + 1, "i8"), np.empty((count * len(cells), 3), "i8")
         joined = np.frombuffer(b"".join(texts), np.uint8)
         rows, columns, places = gaps[: self._kernels.write(self._data, self._bounds, steps, joined, out, ends, gaps)].T

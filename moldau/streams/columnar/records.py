@@ -159,6 +159,24 @@ class RecordColumns:
             headers = self._headers = headers.to_column()
         return headers
 
+    def header_runs(self) -> tuple[list[bytes | None], Numbers]:
+        """Return the packed headers of each run of records with equal headers, and the run of each record.
+
+        Runs of a small batch may be shorter than possible.
+        """
+        is_new = np.ones(len(self), np.bool_)
+        headers = self._header_spans
+        if headers is not None and len(self) >= SPANS_MIN and (kernels := load_kernels("span_kernels")) is not None:
+            is_new[1:] = headers.first_bytes[1:] != headers.first_bytes[:-1]
+            kernels.mark_changes(*headers.spans, is_new)
+            return headers.taken(is_new.nonzero()[0]).to_column().to_list(), is_new.cumsum() - 1
+        if (cells := self.headers) is None:
+            return [None], np.zeros(len(self), np.int64)
+        if len(cells) >= SPANS_MIN:
+            is_new[1:] = cells[1:].ne_missing(cells[:-1]).to_numpy()
+            (cells,) = take_columns([cells], is_new.nonzero()[0])
+        return cells.to_list(), is_new.cumsum() - 1
+
     def may_have_header(self, name: str) -> bool:
         """Return False if it is certain that no record has this header. This is much faster than reading `headers`."""
         if self._header_spans is not None:

@@ -10,12 +10,14 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.jit import byte_at, copy_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, scanner, word_at
 
 _VIEW_BYTES = 16
 _INLINE_BYTES = 12
 _AHEAD_VALUES = 16
 _UINT32 = (1 << 32) - 1
+_UUID = np.frombuffer(b"00000000-0000-0000-0000-000000000000", np.uint8)
+HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
 
 
 @scanner
@@ -73,6 +75,17 @@ def are_equal(ours: Any, at: int, theirs: Any, other: int, size: int) -> bool:
 
 
 @scanner
+def mark_changes(data: Any, begins: Any, sizes: Any, is_new: Any) -> None:
+    """Set the flag of each value that differs from the value before it."""
+    for index in range(1, len(sizes)):
+        for ahead in range(0, sizes[index], CACHE_LINE):
+            prefetch(data, begins[min(index + _AHEAD_VALUES, len(sizes) - 1)] + ahead)
+        size = sizes[index]
+        if size != sizes[index - 1] or not are_equal(data, begins[index], data, begins[index - 1], max(size, 0)):
+            is_new[index] = True
+
+
+@scanner
 def _mixed(hashed: Any, word: Any, multiplier: Any) -> Any:
     hashed = (hashed ^ word) * multiplier
     return hashed ^ hashed >> np.uint64(32)
@@ -121,6 +134,20 @@ def number_views(
             slots[slot] = count
         numbers[row] = slots[slot] - 1
     return count
+
+
+@scanner
+def are_uuids(views: Any, view_bytes: Any, buffers: Any, sizes: Any) -> bool:
+    """Return whether each value is null, or a UUID with hyphens and in lower case."""
+    differences = 0
+    for row in range(len(sizes)):
+        if sizes[row] == len(_UUID):
+            begin = _position(views, buffers, sizes, row)
+            for at in range(len(_UUID)):
+                differences |= HEX_TO_ZERO[byte_at(view_bytes, begin + at)] ^ _UUID[at]
+        elif sizes[row] >= 0:
+            return False
+    return differences == 0
 
 
 @scanner

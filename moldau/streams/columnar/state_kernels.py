@@ -141,7 +141,8 @@ def edit_pages(pages: Any, rows: Any, edits: Any, most: int, items: Any, results
     row_data, row_begins, row_sizes = rows
     order, ends, added, before = edits
     target, target_begins, target_sizes = results
-    to = start = np.int64(0)
+    to: Any = np.int64(0)
+    start = 0
     for page in range(len(page_sizes)):
         old_length = length = _read_page(data, page_begins[page], page_sizes[page], items)
         is_changed = False

@@ -14,12 +14,12 @@ from moldau.serialization.changes.cell_rules import BOOL, DAY_US, DECIMAL, FLOAT
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from moldau.streams.columnar.jit import BLOCK, byte_at, copy_bytes, different_bytes, prefetch, scanner, word_at
 from moldau.streams.columnar.json_kernels import INTEGER, instant_at, number_at, plain_end, value_end
+from moldau.streams.columnar.span_kernels import HEX_TO_ZERO
 
 _QUOTE, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'"-.09=ntfZ'
 _DIGITS_MAX, _AHEAD_BYTES = 18, 4096
 _POWERS = 10 ** np.arange(_DIGITS_MAX + 1)
 _BASE64 = np.array([f"{ascii_uppercase}{ascii_lowercase}{digits}+/".find(chr(octet)) for octet in range(256)])
-_HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
 _UUID = np.frombuffer(b'"00000000-0000-0000-0000-000000000000"', np.uint8)
 _TIME_MARKS, _TIME_WIDTHS = tuple(b'"--T::.'), (4, 2, 2, 2, 2, 2, 6)
 # The first eight bytes of each text that stands for an omitted value.
@@ -169,7 +169,7 @@ def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int
     elif end - at == len(_UUID):
         kind = UUID
         for index in range(len(_UUID)):
-            kind = kind if _HEX_TO_ZERO[byte_at(data, at + index)] == _UUID[index] else 0
+            kind = kind if HEX_TO_ZERO[byte_at(data, at + index)] == _UUID[index] else 0
     copy_bytes(data, at, out, to, end - at)
     return to + end - at if accepts & kind else -1
 

@@ -53,7 +53,7 @@ Partition = tuple[str, int]
 
 _COMMIT_BYTES = 16 << 20
 # Tables and their joins hold several copies of a commit's rows. More rows per partition would not make them faster.
-_TABLE_PARTITION_BYTES = 4 << 20
+_TABLE_PARTITION_ROWS = 20_000
 _TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this many pending rows
 _TIMER_INTERVAL_MS = 500  # While other stages have input, a stage without input checks its timers this often.
 
@@ -100,9 +100,8 @@ class StreamEngine(EngineContext):
         self._has_input = False
         self._timers_ms = 0  # when the timers of all stages were last checked
         self._repeat_round = 0
-        self._commit_bytes = _COMMIT_BYTES
-        if any(root.is_table for roots in plan.sources.values() for root in roots):
-            self._commit_bytes = min(_COMMIT_BYTES, _TABLE_PARTITION_BYTES * max(partitions.values()))
+        has_tables = any(root.is_table for roots in plan.sources.values() for root in roots)
+        self._commit_rows = _TABLE_PARTITION_ROWS * max(partitions.values()) if has_tables else None
 
     # The state and its owners.
 
@@ -318,7 +317,7 @@ class StreamEngine(EngineContext):
             if stage.is_due or runs_all or (stage.has_timers and clock.checks_timers):
                 self._run(topic, stage, now_ms)
         self._commit_outputs(now_ms)
-        self.handover.used_bytes = 0
+        self.handover.used_bytes = self.handover.used_rows = 0
         self._has_input = False
         self.join_tables.commit()
         self.missing_fields.report()
@@ -387,7 +386,9 @@ class StreamEngine(EngineContext):
             rows = sum(stage.pending_rows for stage in operators if isinstance(stage.plan.what, StoredAggregationNode))
             if rows + sum(table.pending_rows for table in self._builder.tables.values()) >= _TIGHT_ROWS:
                 return True
-        return self.handover.used_bytes >= min(self._commit_bytes, self.handover.limit_bytes // 2)
+        if self._commit_rows is not None and self.handover.used_rows >= self._commit_rows:
+            return True
+        return self.handover.used_bytes >= min(_COMMIT_BYTES, self.handover.limit_bytes // 2)
 
     # Progress and guarantees.
 

@@ -40,6 +40,7 @@ class Handover:
         self._large_bytes = size_limit.message_bytes // 2
         self.limit_bytes = max(memory_bytes // _MEMORY_SHARE, _LIMIT_MIN_BYTES)
         self.used_bytes = 0  # the size of the rows that stages have received since the last commit
+        self.used_rows = 0  # the number of these rows
         self.has_delivered = False  # whether rows or progress were handed over; the engine's caller resets it
         self.receivers: dict[str, Any] = {}  # the `Receiver` of each repartition topic
         self.round = 0  # When this number changes, all senders must report their progress again.
@@ -95,6 +96,7 @@ class Handover:
     def count(self, frame: pl.DataFrame) -> None:
         """Count a frame that a stage has received against this commit's memory limit."""
         self.used_bytes += int(frame.estimated_size())
+        self.used_rows += frame.height
         self.has_delivered = True
 
     def acquired(self, place: Partition) -> None:

@@ -41,7 +41,7 @@ from moldau.streams.state.formats.captured_format import (
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
 RUN_MIN = 64  # Fewer events than this are faster one by one.
-_BATCH_ROWS = 1 << 13
+_BATCH_ROWS = 1 << 15
 
 
 class CapturedTable(StoredTable):

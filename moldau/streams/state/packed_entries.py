@@ -23,10 +23,10 @@ from moldau.streams.state.growing_array import resized
 _LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
-_MOVED_BYTES = 1 << 19  # Data is moved in pieces that fit into the CPU cache.
+_MOVED_BYTES = 2 << 20
 _KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
-_KEPT_BYTES = 4 << 20
+_KEPT_BYTES = 2 << 20
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
 _ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
 _ONE_ENTRY = Struct("=qiii")
@@ -200,7 +200,7 @@ class PackedEntries:
         step = 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * self.count // (self.size + 1))
         self.count, self.size = 1, 0
         for start in range(0, len(is_kept), step):
-            self._move(entries[start : start + step].compress(is_kept[start : start + step]))
+            self._move(entries.take(start + np.flatnonzero(is_kept[start : start + step])))
         self.entries = _trimmed(self.entries, self.count)
         self._data = _trimmed(self._data, self.size)
         self._renew_views()
@@ -208,11 +208,13 @@ class PackedEntries:
 
     def _move(self, rows: npt.NDArray[Any]) -> None:
         """Move entries and their data to the end of the compacted part."""
-        data, ends = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows)).concatenated()
-        rows["begin"] = self.size + ends[:-1]
+        spans = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows))
+        if (spans.begins[:1] < self.size + spans.sizes.max(initial=0)).any():  # A value could overlap its new place.
+            spans = zipped(spans)
+        data = self._data[self.size : self.size + spans.sizes.sum()]
+        rows["begin"] = self.size + zipped(spans, target=data).begins
         rows["previous"] = 0
-        self._data[self.size : self.size + len(data)] = data
-        self.entries[self.count : self.count + len(rows)] = rows
+        self.entries[self.count : self.count + len(rows)].view(np.uint8)[:] = rows.view(np.uint8)
         self.count += len(rows)
         self.size += len(data)
 

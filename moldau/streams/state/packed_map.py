@@ -27,7 +27,7 @@ from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
 COLUMN_MIN = 128  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
-_LARGE_GARBAGE = 16 << 20  # From this many bytes on, an eighth of the memory is enough.
+_LARGE_GARBAGE = 8 << 20  # From this many bytes on, a sixteenth of the memory is enough.
 BUFFER_BYTES = 2 << 20  # A larger buffer is packed after the commit.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20
@@ -196,7 +196,7 @@ class PackedMap:
             if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
                 self._pack()
             garbage = table.garbage_bytes
-            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 8)
+            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 16)
             if is_due and self._committed == table.count and not self._snapshots:
                 table.compact(keeps_deletions=self._disk is not None)
                 self._renumbered()

@@ -26,7 +26,7 @@ from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
 PAGE_BYTES, PAGE_ROWS = 1024, 2
-PAGES_MAX = 1 << 13  # how many pages are decoded at once
+PAGES_MAX = 1 << 15  # how many pages are decoded at once
 FEW_ROWS = 192  # Fewer changes or keys than this are faster one by one.
 UNLIMITED = 1 << 62
 _BITS, _PARTS, _DEPTH_MAX = 3, 8, 10

@@ -59,7 +59,7 @@ from moldau.streams.state.formats.captured_format import (
 logger = logging.getLogger("moldau.streams")
 
 BATCH_MIN = 128  # Fewer events than this are faster to decode one by one.
-_PIECE_EVENTS = 8192  # Decode only this many events at once, to limit the temporary memory.
+_PIECE_EVENTS = 1 << 14  # Decode only this many events at once, to limit the temporary memory.
 _OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
 _MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
 _ENDED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
@@ -104,14 +104,9 @@ class _Batch:
 
     def __init__(self, records: RecordColumns, partitions: Owners = 0) -> None:
         self.partition_starts = [start for _, start, _ in runs(partitions, len(records))]
-        self.records, cells, is_new = records, records.headers, np.ones(len(records), np.bool_)
-        if cells is None:
-            is_new[1:] = False
-        elif len(cells) >= BATCH_MIN:
-            is_new[1:] = cells[1:].ne_missing(cells[:-1]).to_numpy()
-            cells = taken(cells, is_new.nonzero()[0])
-        self.cells: list[bytes | None] = [None] if cells is None else cells.to_list()
-        self.cell_indexes, self.is_pending = is_new.cumsum() - 1, np.ones(len(records), np.bool_)
+        self.records = records
+        self.cells, self.cell_indexes = records.header_runs()
+        self.is_pending = np.ones(len(records), np.bool_)
         self._results: list[tuple[Numbers, Numbers, pl.Series, pl.Series]] = []
 
     def pending(self) -> Iterator[_Record]:

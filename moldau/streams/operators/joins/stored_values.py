@@ -20,7 +20,7 @@ from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 
 Sides = tuple[ValueType, ValueType]
 
-BATCH_ROWS = 1 << 13
+BATCH_ROWS = 1 << 15
 _SCHEMA: dict[str, Any] = dict.fromkeys(("left", "right", KEY), pl.Binary)
 _SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, "count": pl.Int64}
 
