@@ -13,13 +13,13 @@ from collections.abc import Callable, Sequence
 from functools import cache, lru_cache, reduce
 from itertools import accumulate, chain
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.binary_views import grouped_values, views_of
+from moldau.streams.columnar.binary_views import Views, grouped_values, views_of
 from moldau.streams.columnar.decompression import Octets
 from moldau.streams.columnar.frames import QUERY_ROWS, constant_column, frame_of, take_columns
 from moldau.streams.columnar.grouping import few_groups, find_groups
@@ -142,8 +142,27 @@ def spans_of(column: pl.Series, prefix: bytes = b"", suffix: bytes = b"") -> Val
     sizes = views.sizes
     data = np.empty(int(sizes.sum()) + column.null_count() + len(sizes) * (len(prefix) + len(suffix)), np.uint8)
     begins = np.empty(len(sizes), np.int64)
-    kernels.read_views(*views, prefix, suffix, data, begins)
+    kernels.write_affixes(sizes, prefix, suffix, data, begins)
+    kernels.scatter_views(*views, data, begins + len(prefix) if prefix else begins)
     return ValueSpans(data, begins, sizes + len(prefix) if prefix else sizes)
+
+
+def source_of(column: pl.Series) -> ValueSpans | Views:
+    """Return a binary column in a form that `zipped` can copy from. A large column is not copied for this."""
+    return views_of(column) if len(column) >= VIEWS_MIN and load_kernels("span_kernels") else spans_of(column)
+
+
+def _scatter(values: ValueSpans | Views, target: Octets, places: Numbers) -> None:
+    """Copy each value to its place in `target`."""
+    if isinstance(values, Views):
+        cast(Any, load_kernels("span_kernels")).scatter_views(*values, target, places)
+    elif len(places) >= SPANS_MIN and (kernels := load_kernels()) is not None:
+        kernels.scatter(*values, target, places)
+    else:
+        view = target.data
+        for place, value in zip(places.tolist(), values.to_list(), strict=True):
+            if value:
+                view[place : place + len(value)] = value
 
 
 def as_spans(values: ByteStrings) -> ValueSpans:
@@ -181,17 +200,13 @@ def fixed_size(numbers: npt.NDArray[Any]) -> ValueSpans:
     return ValueSpans(numbers.reshape(-1).view(np.uint8), begins, np.full(len(numbers), numbers.itemsize))
 
 
-def zipped(*parts: ValueSpans, target: Octets | None = None) -> ValueSpans:
+def zipped(*parts: ValueSpans | Views, target: Octets | None = None) -> ValueSpans:
     """Concatenate the values that have the same index, into a new buffer or into `target`. Null counts as empty."""
     used = [np.maximum(part.sizes, 0) for part in parts]
     sizes = reduce(np.add, used)
     result = ValueSpans(np.empty(sizes.sum(), np.uint8) if target is None else target, sizes.cumsum() - sizes, sizes)
-    if len(sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
-        rows = zip(*(part.to_list() for part in parts), strict=True)
-        result.data.data[:] = b"".join(filter(None, chain.from_iterable(rows)))
-    else:
-        for part, places in zip(parts, accumulate(used[:-1], initial=result.begins), strict=True):
-            kernels.scatter(*part, result.data, places)
+    for part, places in zip(parts, accumulate(used[:-1], initial=result.begins), strict=True):
+        _scatter(part, result.data, places)
     return result
 
 
@@ -209,14 +224,20 @@ def column_of(spans: ValueSpans) -> pl.Series:
 
 def pack(lengths: Numbers, items: pl.Series, *numbers: Numbers) -> ValueSpans:
     """Encode lists that have the given lengths. Each of `numbers` has an integer per item. An empty list gives null."""
-    data, begins, sizes = spans_of(items)
+    source = source_of(items)
+    sizes = source.sizes
     heads = np.empty(len(sizes), _head(len(numbers)))
     heads["size"] = sizes
     for at, column in enumerate(numbers):
         heads["numbers"][:, at] = column
-    bounds, stops = np.concatenate([begins, [len(data)]]), lengths.cumsum()
-    contents = ValueSpans(data, bounds[stops - lengths], bounds[stops] - bounds[stops - lengths])
-    packed = zipped(fixed_size(lengths.astype(">i4")), _adjacent(heads, lengths * heads.itemsize), contents)
+    fronts = zipped(fixed_size(lengths.astype(">i4")), _adjacent(heads, lengths * heads.itemsize))
+    bounds = np.concatenate([[0], np.maximum(sizes, 0).cumsum()])
+    stops = lengths.cumsum()
+    starts = bounds[stops - lengths]
+    data = np.empty(len(fronts.data) + bounds[-1], np.uint8)
+    packed = ValueSpans(data, fronts.begins + starts, fronts.sizes + bounds[stops] - starts)
+    _scatter(source, data, bounds[:-1] + (fronts.begins + fronts.sizes).repeat(lengths))
+    _scatter(fronts, data, packed.begins)
     packed.sizes[lengths == 0] = -1
     return packed
 

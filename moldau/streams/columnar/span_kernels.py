@@ -14,7 +14,8 @@ from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetc
 
 _VIEW_BYTES = 16
 _INLINE_BYTES = 12
-_AHEAD_VALUES = 16
+_AHEAD_VALUES = 8
+_AHEAD_BYTES = 1024
 _UINT32 = (1 << 32) - 1
 _UUID = np.frombuffer(b"00000000-0000-0000-0000-000000000000", np.uint8)
 HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
@@ -43,20 +44,26 @@ def _position(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
 
 
 @scanner
-def read_views(
-    views: Any, view_bytes: Any, buffers: Any, sizes: Any, prefix: Any, suffix: Any, target: Any, begins: Any
-) -> None:
-    """Copy the value of each view into `target`, between a prefix and a suffix. `begins` gets the positions."""
+def scatter_views(views: Any, view_bytes: Any, buffers: Any, sizes: Any, target: Any, places: Any) -> None:
+    """Copy the value of each view to its place in `target`."""
+    for index in range(len(sizes)):
+        later = min(index + _AHEAD_VALUES, len(sizes) - 1)
+        position = _position(views, buffers, sizes, later)
+        for ahead in range(0, min(sizes[later], _AHEAD_BYTES), CACHE_LINE):
+            prefetch(view_bytes, position + ahead)
+        if sizes[index] > 0:
+            copy_bytes(view_bytes, _position(views, buffers, sizes, index), target, places[index], sizes[index])
+
+
+@scanner
+def write_affixes(sizes: Any, prefix: Any, suffix: Any, target: Any, begins: Any) -> None:
+    """Write a prefix and a suffix around a gap for each value. Fill `begins` with the positions of the prefixes."""
     to = 0
     for index in range(len(sizes)):
-        prefetch(view_bytes, _position(views, buffers, sizes, min(index + _AHEAD_VALUES, len(sizes) - 1)))
         begins[index] = to
         for at in range(len(prefix)):
             target[to + at] = prefix[at]
-        to += len(prefix)
-        if sizes[index] > 0:
-            copy_bytes(view_bytes, _position(views, buffers, sizes, index), target, to, sizes[index])
-            to += sizes[index]
+        to += len(prefix) + max(sizes[index], 0)
         for at in range(len(suffix)):
             target[to + at] = suffix[at]
         to += len(suffix)

@@ -7,8 +7,9 @@ import zlib
 import numpy as np
 import pytest
 
+from moldau.streams.columnar import binary as binary_module
 from moldau.streams.columnar.binary import binary, spans_of
-from moldau.streams.state import keyed_store, ordered_map, packed_entries, packed_map, sorted_keys
+from moldau.streams.state import growing_array, keyed_store, ordered_map, packed_entries, packed_map, sorted_keys
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
@@ -36,6 +37,9 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     if not has_kernels:
         monkeypatch.setattr(packed_entries, "load_kernels", lambda _: None)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
+    monkeypatch.setattr(packed_entries, "_KERNEL_SLOTS", column_min)
+    monkeypatch.setattr(binary_module, "SPANS_MIN", column_min)
+    monkeypatch.setattr(growing_array, "MAPPED_FROM_BYTES", 500)
     monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
     monkeypatch.setattr(packed_map, "_PAGE_KEYS", 7)
     monkeypatch.setattr(packed_map, "BUFFER_BYTES", 2000)
@@ -113,6 +117,15 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     assert bool(list(tmp_path.glob("*.spill"))) == (limit < 1 << 30)
     budget.close()
     assert not list(tmp_path.glob("*.spill"))
+
+
+def test_an_array_keeps_its_items_while_it_grows_and_shrinks():
+    array = np.arange(10)
+    for length in 1000, 600_001, 700_000, 3, 300_000, 2_621_440, 2_621_439, 2_700_000, 262_145:
+        kept = min(length, len(array))
+        array = growing_array.resized(array, length)
+        array[kept:] = np.arange(kept, length)
+        assert np.array_equal(array, np.arange(length))
 
 
 def test_commits_continue_while_the_first_range_query_sorts(monkeypatch):

@@ -23,7 +23,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.binary import column_of, first_bytes, fixed_size, spans_of, zipped
+from moldau.streams.columnar.binary import column_of, first_bytes, fixed_size, source_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans
 
 ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
@@ -156,7 +156,7 @@ def encode_changes(origins: Sequence[Any], rows: pl.Series, is_initial: Any) -> 
     heads = np.empty(len(rows), HEAD)
     for name, column in zip(_FIELDS, (is_initial, *origins), strict=True):
         heads[name] = column
-    return column_of(zipped(fixed_size(heads), spans_of(rows)))
+    return column_of(zipped(fixed_size(heads), source_of(rows)))
 
 
 def msgpack_indexes(values: ValueSpans) -> Numbers:
