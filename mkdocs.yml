@@ -250,3 +250,4 @@ nav:
           - internals/decisions/021-changes-stay-columns.md
           - internals/decisions/022-own-postgresql-protocol.md
           - internals/decisions/023-one-commit-per-change.md
+          - internals/decisions/024-changelog-chunks-are-batches.md
