@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any
 
 from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.dsl.aggregate_kinds import Takes
 from moldau.streams.dsl.topology import AggregationNode, InputNode, Step
 from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK
@@ -100,7 +101,9 @@ def _searches_for(step: Step) -> list[_FieldSearch]:
     required = {
         names.get(column)
         for aggregate in node.aggregates.values()
-        if isinstance(aggregate.of, FieldExpr) and aggregate.where is None and aggregate.kind != "count"
+        if isinstance(aggregate.of, FieldExpr)
+        and aggregate.where is None
+        and aggregate.traits.takes is not Takes.PRESENCE
         for column in fields_of(aggregate.of)
     }
     read = set(names.values())

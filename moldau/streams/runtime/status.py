@@ -27,6 +27,7 @@ from moldau.client.pipeline.reports import (
     weakest_consistency,
 )
 from moldau.security.acl import AclOperation
+from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
 from moldau.streams.dsl.drawing import graph
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
@@ -240,7 +241,9 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     what, group = table.what, table.what.group
     results = {name: column.result(what.of.schema) for name, column in what.aggregates.items() if name != REDUCED}
     time_field = plan.stream_of(table.root).timestamp
-    extremes = {name: column for name, column in what.aggregates.items() if column.kind in ("min", "max")}
+    extremes = {
+        name: column for name, column in what.aggregates.items() if column.traits.algorithm is Algorithm.EXTREME
+    }
     times = [name for name, column in extremes.items() if repr(column.of) == time_field]
     columns = {name: kind.value for name, kind in {**group.kinds, **results}.items()}
     window_ms = None if group.window is None else group.fixed_window.size_ms
@@ -283,7 +286,9 @@ def _step_of(plan: ExecutionPlan, table: QueriedTable) -> Step:
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:
     """Return the input fields from which each column is computed, named as in masking rules."""
     computed = {
-        name: column.of for name, column in what.aggregates.items() if column.of is not None and column.kind != "count"
+        name: column.of
+        for name, column in what.aggregates.items()
+        if column.of is not None and column.traits.takes is not Takes.PRESENCE
     }
     return {
         name: sorted({field.rsplit(TYPE_MARK, 1)[0] for field in fields_of(expr)})

@@ -11,6 +11,7 @@ from msgspec import inspect as mi
 
 from moldau.client.pipeline.reports import ColumnOrigin
 from moldau.streams.columnar.computed_field import timestamp_fields
+from moldau.streams.dsl.aggregate_kinds import Takes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
@@ -181,7 +182,7 @@ def _key_fields(step: Step) -> Iterable[str]:
 
 def _aggregated(aggregate: Aggregate | None) -> Iterable[str]:
     """Return the input fields whose values an aggregate may reveal. Ranks and counts reveal none."""
-    if aggregate is None or aggregate.kind == "count":
+    if aggregate is None or aggregate.traits.takes is Takes.PRESENCE:
         return []
     return [_ANYTHING] if aggregate.of is None else _read_by(aggregate.of)
 

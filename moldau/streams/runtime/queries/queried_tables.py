@@ -32,6 +32,7 @@ from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.direct_views import DirectView, DirectViewNode
 from moldau.streams.dsl.key_types import has_number_keys
@@ -361,7 +362,7 @@ def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
 def _has_ranges_per_key(plan: OperatorPlan) -> bool:
     """Return whether an operator stores several entries per key, so that a lookup needs a range scan."""
     if isinstance(plan.what, StoredAggregationNode):
-        return any(column.kind == "collect" for column in plan.what.aggregation.aggregates.values())
+        return any(column.traits.algorithm is Algorithm.COLLECT for column in plan.what.aggregation.aggregates.values())
     return isinstance(plan.what, DynamicWindowNode)
 
 
