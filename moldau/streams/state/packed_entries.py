@@ -57,6 +57,16 @@ class PackedEntries:
     def memory_bytes(self) -> int:
         return self._data.nbytes + self.entries.nbytes + self._slots.nbytes if self._keys else 0
 
+    @property
+    def data(self) -> npt.NDArray[np.uint8]:
+        return self._data
+
+    def item(self, entry: int) -> tuple[bytes, bytes]:
+        """Return the key and the value of an entry that is not a deletion."""
+        begin, key_size, size, _ = _ONE_ENTRY.unpack_from(self._entries_view, entry * _ENTRY_BYTES)
+        both = self._data_view[begin : begin + key_size + size].tobytes()
+        return both[:key_size], both[key_size:]
+
     def find(self, key: bytes) -> tuple[int, int]:
         """Return the slot of a key and its latest entry. For an absent key, return a free slot and 0."""
         code, mask = hash(key) & _LOW, len(self._slots) - 1
@@ -190,10 +200,13 @@ class PackedEntries:
         for slots in used:
             self._place(slots)
 
-    def compact(self, *, keeps_deletions: bool) -> None:
-        """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory."""
+    def compact(self, *, keeps_deletions: bool) -> Flags:
+        """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory.
+
+        Return for each old entry whether it was kept.
+        """
         entries = self.entries[: self.count]
-        is_kept = self.are_latest(0, self.count) & (keeps_deletions | (entries["value"] >= 0))
+        is_kept: Flags = self.are_latest(0, self.count) & (keeps_deletions | (entries["value"] >= 0))
         numbers = is_kept.cumsum(dtype=np.int32)
         numbers *= is_kept
         self._rebuild(int(np.count_nonzero(is_kept)), numbers)
@@ -205,6 +218,7 @@ class PackedEntries:
         self._data = _trimmed(self._data, self.size)
         self._renew_views()
         self.garbage_bytes = 0
+        return is_kept
 
     def _move(self, rows: npt.NDArray[Any]) -> None:
         """Move entries and their data to the end of the compacted part."""

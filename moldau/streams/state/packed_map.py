@@ -18,18 +18,21 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.binary import ByteStrings, as_spans, binary, column_of, replaced
-from moldau.streams.columnar.records import Numbers, ValueSpans
+from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Entry, Frames
 from moldau.streams.state.packed_entries import PackedEntries
+from moldau.streams.state.packed_order import PackedOrder
 from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
 COLUMN_MIN = 128  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
 _LARGE_GARBAGE = 8 << 20  # From this many bytes on, a sixteenth of the memory is enough.
 BUFFER_BYTES = 2 << 20  # A larger buffer is packed after the commit.
+_FIRST_PAGE_KEYS = 8
 _PAGE_KEYS = 256
+_SKIPS_MAX = 1024
 _FRAME_BYTES = 1 << 20
 
 
@@ -46,6 +49,10 @@ class PackedMap:
 
     def _clear(self) -> None:
         self._table = PackedEntries()
+        self._read: Writes = {}  # the result of the last small `get_many`, so that `put` need not read it again
+        self._order: PackedOrder | None = None  # built by the writing thread's first scan
+        # Maps the start of a range to a later key. All disk entries between the two are hidden by packed entries.
+        self._skips: dict[bytes, bytes] = {}
         self._buffer = WriteBuffer()
         # The snapshots that are still being written. Entries must not be renumbered while there are any.
         self._snapshots = WeakSet[Frames]()
@@ -64,7 +71,7 @@ class PackedMap:
 
     @property
     def memory_bytes(self) -> int:
-        return self._table.memory_bytes + self._buffer.memory_bytes
+        return self._table.memory_bytes + self._buffer.memory_bytes + (self._order.memory_bytes if self._order else 0)
 
     def get(self, key: bytes) -> bytes | None:
         if key in (latest := self._buffer.latest):
@@ -73,7 +80,11 @@ class PackedMap:
         return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(as_spans(keys)).to_list()
+        if len(keys) >= COLUMN_MIN:
+            return self.get_column(as_spans(keys)).to_list()
+        values = list(map(self.get, keys))
+        self._read = dict(zip(keys, values, strict=True))
+        return values
 
     def get_column(self, keys: ValueSpans) -> ValueSpans:
         self._pack()
@@ -86,8 +97,8 @@ class PackedMap:
         return replaced(values, absent, as_spans(self._disk.get_many(column_of(keys.taken(absent)).to_list())))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
-        if value != self.get(key):
-            buffer = self._buffer
+        buffer = self._buffer
+        if value != (self._read[key] if key in self._read and key not in buffer.latest else self.get(key)):
             buffer.latest[key] = buffer.new[key] = value
 
     delete = put
@@ -106,6 +117,7 @@ class PackedMap:
 
     def _pack(self) -> None:
         """Append the buffered writes to the packed entries. Each keeps its phase in the transaction."""
+        self._read.clear()
         buffer = self._buffer
         if not buffer.latest:
             return
@@ -129,8 +141,49 @@ class PackedMap:
         return table.count
 
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
+        """Yield the entries with `start <= key < stop` in order. The iterator must not outlive the transaction."""
         self._pack()
-        return self._scan(start, stop, reverse, self.get)
+        if self._order is None:
+            is_small = self._table.count < COLUMN_MIN and self._disk is None  # not worth loading the compiled code
+            if is_small or (kernels := load_kernels("order_kernels")) is None:
+                return self._scan(start, stop, reverse, self.get)
+            self._order = PackedOrder(self._table, kernels)
+        return self._ordered(self._order, start, stop, reverse)
+
+    def _ordered(self, order: PackedOrder, start: bytes, stop: bytes, reverse: bool) -> Iterator[Entry]:
+        """Yield the entries of a range. Most callers need only a few, so the pages start small."""
+        table = self._table
+        most = _FIRST_PAGE_KEYS
+        while True:
+            count = table.count
+            page: Iterable[Entry] = map(table.item, order.page(start, stop, reverse, most))
+            if self._disk is not None:
+                spilled = list(islice(self._spilled(self._disk, start, stop, reverse), most))
+                page = sorted([*page, *spilled], reverse=reverse)[:most]
+            size = 0
+            for key, value in page:
+                size += 1
+                if count == table.count and not self._buffer.latest:
+                    yield key, value
+                elif (current := self.get(key)) is not None:
+                    yield key, current
+            if size < most:
+                return
+            start, stop = (start, key) if reverse else (key + b"\0", stop)
+            most = min(4 * most, _PAGE_KEYS)
+
+    def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool) -> Iterator[Entry]:
+        """Yield the disk entries of a range that no packed entry hides. Remember where the first of them is."""
+        if len(self._skips) >= _SKIPS_MAX:
+            self._skips.clear()
+        begin = start if reverse else self._skips.get(start, start)
+        is_at_start = not reverse
+        for key, value in disk.seek(begin, stop, reverse) if begin < stop else ():
+            if not self._table.find(key)[1]:
+                is_at_start = False
+                yield key, value
+            elif is_at_start:
+                self._skips[start] = key + b"\0"
 
     def possible_keys(self, start: bytes, stop: bytes) -> Iterator[Entry]:
         """Scan a range without reading its values. The entries have an empty value, and may include deleted keys."""
@@ -192,13 +245,16 @@ class PackedMap:
         with self.lock:
             self._committed = self._taken
             self._buffer.commit()
+            self._read.clear()
             size = self._buffer.memory_bytes
             if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
                 self._pack()
             garbage = table.garbage_bytes
             is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 16)
             if is_due and self._committed == table.count and not self._snapshots:
-                table.compact(keeps_deletions=self._disk is not None)
+                is_kept = table.compact(keeps_deletions=self._disk is not None)
+                if self._order is not None:
+                    self._order.renumber(is_kept)
                 self._renumbered()
 
     def committed_get(self, key: bytes) -> bytes | None:

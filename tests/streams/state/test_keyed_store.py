@@ -36,6 +36,7 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     monkeypatch.setattr(packed_entries, "hashes_of", lambda keys: np.fromiter(map(colliding_hash, keys.to_list()), int))
     if not has_kernels:
         monkeypatch.setattr(packed_entries, "load_kernels", lambda _: None)
+        monkeypatch.setattr(packed_map, "load_kernels", lambda _: None)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
     monkeypatch.setattr(packed_entries, "_KERNEL_SLOTS", column_min)
     monkeypatch.setattr(binary_module, "SPANS_MIN", column_min)
