@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from itertools import islice
 from operator import add
 from typing import Any, NamedTuple
 
@@ -25,9 +26,10 @@ import polars as pl
 
 from moldau.core.base.decoding import described
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
+from moldau.streams.columnar.binary import column_of, fixed_size, spans_of, zipped
 from moldau.streams.columnar.column_reader import ColumnReader, read_column
 from moldau.streams.columnar.frames import QUERY_ROWS, set_columns, take_rows
-from moldau.streams.columnar.grouping import Groups
+from moldau.streams.columnar.grouping import Groups, sort_order
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
@@ -120,6 +122,26 @@ def counts_by_group(groups: Iterable[int], elements: Iterable[Any], signs: Itera
     return by_group
 
 
+def _integer_counts(
+    frame: pl.DataFrame, encode: Callable[[pl.Series], list[bytes]], *, descending: bool = False
+) -> dict[int, Counts]:
+    """Return the net count of each Int64 argument, by group and by its encoded form. Omit counts of zero.
+
+    A group's values are in order, because the store indexes sorted keys much faster.
+    """
+    groups = frame[GROUP].to_numpy().astype(np.int64)
+    values = frame[_ARGUMENT].to_numpy()
+    order = sort_order(groups, ~values if descending else values)
+    starts = np.flatnonzero(np.append(True, np.diff(groups[order]) | np.diff(values[order])))
+    counts = np.add.reduceat(frame[SIGN].to_numpy()[order], starts)
+    rows = order[starts[counts != 0]]
+    if not len(rows):
+        return {}
+    pairs = zip(encode(pl.Series(values[rows])), counts[counts != 0].tolist(), strict=True)
+    numbers, sizes = np.unique(groups[rows], return_counts=True)
+    return {group: dict(islice(pairs, size)) for group, size in zip(numbers.tolist(), sizes.tolist(), strict=True)}
+
+
 def added(all_counts: Sequence[dict[Any, int]]) -> list[tuple[Any, int]]:
     """Add up the counts of each element, and return the totals sorted by element."""
     total = dict(all_counts[0])
@@ -164,9 +186,13 @@ class Arguments:
         """Return the aggregate's input values from a frame that `selected` returned."""
         return selected[_ARGUMENT]
 
+    def are_integers(self, selected: pl.DataFrame) -> bool:
+        """Return whether the input values are plain integers of 64 bits."""
+        return self._kind.family == "int" and selected[_ARGUMENT].dtype == pl.Int64
+
     def netted(self, rows: GroupedRows, *by: str) -> pl.DataFrame:
         """Return one row per group and value, with its inserts minus its retractions. Omit rows where this is zero."""
-        return self.selected(rows).group_by(GROUP, _ARGUMENT, *by).agg(pl.sum(SIGN)).filter(pl.col(SIGN) != 0)
+        return _netted(self.selected(rows), *by)
 
     def values(self, selected: pl.DataFrame, batch: ColumnBatch) -> list[Any]:
         """Return the aggregate's input value for each selected row, as a Python object."""
@@ -189,6 +215,10 @@ class Arguments:
         is_simple = self._of is not None and self._kind.family in ("int", "str", "bool", *_SCALARS)
         encode = msgspec.json.Encoder().encode if is_simple else partial(to_json, hook=write_internal)
         return encode, lambda payloads: list(map(decode, payloads))
+
+
+def _netted(selected: pl.DataFrame, *by: str) -> pl.DataFrame:
+    return selected.group_by(GROUP, _ARGUMENT, *by).agg(pl.sum(SIGN)).filter(pl.col(SIGN) != 0)
 
 
 def canonical_json(value: Any) -> bytes:
@@ -257,6 +287,8 @@ class Elements:
         if best_only and self._size is not None:
             frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
         if self._is_own_rank and frame.height >= QUERY_ROWS:
+            if self._arguments.are_integers(frame):
+                return _integer_counts(frame, self._integer_elements, descending=self._descending)
             # Keep 0.0 and -0.0 in separate groups. Otherwise polars would use whichever comes first, and a later
             # retraction could be encoded differently.
             signs = [(1 / pl.col(_ARGUMENT) < 0).alias("\0negative")] if frame.schema[_ARGUMENT].is_float() else []
@@ -289,6 +321,14 @@ class Elements:
         lengths = list(map(len, ranks))
         sizes = map({length: length.to_bytes(4) for length in set(lengths)}.__getitem__, lengths)
         return list(map(b"".join, zip(ranks, *ties, payloads, sizes, strict=True)))
+
+    def _integer_elements(self, column: pl.Series) -> list[bytes]:
+        """Do the same as `_elements` for integers that are their own rank."""
+        ranks = sort_words(column, descending=self._descending)
+        assert ranks is not None
+        payloads = spans_of(column.cast(pl.String).cast(pl.Binary))
+        sizes = np.full(len(column), ranks.itemsize, ">u4")
+        return column_of(zipped(fixed_size(ranks), payloads, fixed_size(sizes))).to_list()
 
     def best(self, ordered: Iterable[tuple[bytes, int]]) -> Counts:
         """Return the elements that form the result, given all elements and their counts, best first."""
@@ -334,10 +374,15 @@ def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) ->
 
     `as_floats` converts the values to floats first. It is set for `quantile`, but not for `count_distinct`.
     """
-    frame = arguments.netted(rows) if rows.frame.height >= QUERY_ROWS else arguments.selected(rows)
+    frame = arguments.selected(rows)
+    if frame.height >= QUERY_ROWS:
+        if not as_floats and arguments.are_integers(frame):
+            return _integer_counts(frame, sort_keys)
+        frame = _netted(frame)
     column = arguments.column(frame)
     keys = sort_keys(column.cast(pl.Float64) if as_floats else column)
-    return counts_by_group(frame[GROUP].to_list(), keys, frame[SIGN].to_list())
+    by_group = counts_by_group(frame[GROUP].to_list(), keys, frame[SIGN].to_list())
+    return {group: counts for group, counts in by_group.items() if any(counts.values())}
 
 
 def interpolated(low: float, high: float, fraction: float) -> float:

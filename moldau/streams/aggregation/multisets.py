@@ -10,7 +10,12 @@ from itertools import accumulate, chain, compress, pairwise
 from operator import add, ne, sub
 from typing import NamedTuple
 
+import numpy as np
+import polars as pl
+
 from moldau.streams.aggregation.elements import Counts
+from moldau.streams.columnar.binary import as_spans, column_of, spans_of, taken, zipped
+from moldau.streams.columnar.frames import QUERY_ROWS
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
 _SHARED_COUNTS = 256  # Entries with a smaller count share their value, which saves memory.
@@ -50,6 +55,8 @@ def add_counts(multisets: Sequence[Multiset], changes: Sequence[Counts], *, is_c
     """
     if not multisets:
         return Applied([], [])
+    if is_counted and sum(map(len, changes)) >= QUERY_ROWS:
+        return _add_columns(multisets, changes)
     store = multisets[0].store
     keys = [prefix + element for (_, prefix), counts in zip(multisets, changes, strict=True) for element in counts]
     spans = list(pairwise(accumulate(map(len, changes), initial=0)))
@@ -63,3 +70,23 @@ def add_counts(multisets: Sequence[Multiset], changes: Sequence[Counts], *, is_c
     values = [_STORED_COUNTS[new] if new < _SHARED_COUNTS else b"%d" % new for new in compress(news, are_changed)]
     store.put_many(compress(keys, are_changed), values)
     return Applied(changes, [olds[start:stop].count(0) - news[start:stop].count(0) for start, stop in spans])
+
+
+def _add_columns(multisets: Sequence[Multiset], changes: Sequence[Counts]) -> Applied:
+    """Do the same as `add_counts` with columns, which is faster for many elements."""
+    store = multisets[0].store
+    owners = np.arange(len(changes)).repeat(list(map(len, changes)))
+    prefixes = as_spans([prefix for _, prefix in multisets]).taken(owners)
+    keys = column_of(zipped(prefixes, as_spans(list(chain.from_iterable(changes)))))
+    olds = column_of(store.get_column(keys)).cast(pl.String).cast(pl.Int64).fill_null(0).to_numpy()
+    news = olds + np.fromiter(chain.from_iterable(map(dict.values, changes)), np.int64, len(olds))
+    if news.min() < 0:
+        news = np.maximum(news, 0)
+        differences = iter((news - olds).tolist())
+        changes = [dict(zip(counts, differences, strict=False)) for counts in changes]
+    changed = np.flatnonzero(news != olds)
+    values = spans_of(pl.Series(news[changed]).cast(pl.String).cast(pl.Binary))
+    values.sizes[news[changed] == 0] = -1
+    store.put_column(taken(keys, changed), values)
+    growths = np.bincount(owners, np.sign(news) - np.sign(olds), len(changes))
+    return Applied(changes, growths.astype(np.int64).tolist())

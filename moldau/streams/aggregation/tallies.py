@@ -335,7 +335,8 @@ class RankingTally(MultisetTally):
     """Computes min, max, first, last, top and bottom.
 
     The multiset holds all elements that can still be retracted. An element that can no longer be retracted is *final*.
-    Only the top-ranked final elements are kept. A multiset is scanned only if a top element was retracted.
+    Only the top-ranked final elements are kept. A multiset is scanned only to fill the gap that a retraction
+    leaves among the top elements.
     """
 
     def __init__(self, elements: Elements) -> None:
@@ -380,7 +381,7 @@ class RankingTally(MultisetTally):
         for at, change in enumerate(changes):
             for number, (time, counts) in enumerate(change.items()):
                 if time is None:
-                    states[at] = [self._with_gains(ranking, counts) for ranking in states[at]]
+                    states[at] = [self._changed(ranking, counts) for ranking in states[at]]
                 else:
                     rounds[number][at] = counts
         outdated = set()
@@ -388,23 +389,27 @@ class RankingTally(MultisetTally):
             applied = add_counts([multisets[at] for at in by_place], list(by_place.values()))
             for at, counts in zip(by_place, applied.counts, strict=True):
                 final, best = states[at]
-                if (leaders := best.keys() & counts.keys()) and any(counts[element] < 0 for element in leaders):
+                if (ranking := self._changed(best, counts)) is None:
                     outdated.add(at)
                 else:
-                    states[at] = [final, self._with_gains(best, counts)]
+                    states[at] = [final, ranking]
         for at in outdated:
             final = states[at][0]
             ordered = multisets[at].since()
             states[at] = [final, self._elements.best(_combined(merge(final.items(), ordered)) if final else ordered)]
         return states
 
-    def _with_gains(self, best: Counts, counts: Counts) -> Counts:
-        """Return the top elements after a change that has retracted none of them."""
+    def _changed(self, best: Counts, counts: Counts) -> Counts | None:
+        """Return the top elements after a change, or None if retractions have left a gap that needs a scan."""
         bound = self._elements.bound(best)
-        if bound is not None and min(counts) >= bound:
+        if bound is not None and min(counts) > bound:
             return best
-        gains = {element: count for element, count in counts.items() if count > 0 and (not bound or element < bound)}
-        return self._elements.best(added([gains, best]))
+        totals = best.copy()
+        for element, count in counts.items():
+            if bound is None or element < bound or element in best:
+                totals[element] = totals.get(element, 0) + count
+        ranking = self._elements.best(sorted([pair for pair in totals.items() if pair[1] > 0]))
+        return None if bound is not None and self._elements.bound(ranking) is None else ranking
 
     def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
         """Move elements that can no longer be retracted from the multiset into the state.

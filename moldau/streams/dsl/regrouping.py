@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.topology import TIMELESS, TOTAL, AggregationNode, OperatorNode, Step, is_awaited
 from moldau.streams.dsl.values.expressions import LiteralExpr
 from moldau.streams.dsl.values.field_annotations import annotation_of, without_none
@@ -65,6 +66,16 @@ class StoredAggregationNode(AggregatingNode):
         early = " with early results" if what.group.early_ms == 0 else ""
         updates = ("", " of updates", " of timed updates")[self.takes_retractions * (1 + self.has_event_time)]
         return f"{columns} {self._grouping_text()}{window}{early}{updates}"
+
+    @property
+    def ranks_changing_rows(self) -> bool:
+        """Whether the state is mostly the values of rankings, which change by batch and never expire."""
+        group = self.aggregation.group
+        if self.becomes_final or group.window is not None or group.ttl_ms is not None or group.emits_each:
+            return False
+        algorithms = {aggregate.traits.algorithm for aggregate in self.aggregation.aggregates.values()}
+        always_scans = bool(algorithms & {Algorithm.COLLECT, Algorithm.QUANTILE})
+        return self.takes_retractions and bool(algorithms & {Algorithm.EXTREME, Algorithm.RANKING}) and not always_scans
 
     @property
     def is_total(self) -> bool:

@@ -8,10 +8,13 @@ import msgspec
 import polars as pl
 
 from moldau.streams.columnar.binary import count_of
+from moldau.streams.columnar.records import load_kernels
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.table_lookups import CurrentLookupNode
 from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.engine.changelog_writer import ChangelogWriter
@@ -44,6 +47,13 @@ _PACKED = (
 )  # these use their stores in batches
 
 
+def _is_packed(plan: OperatorPlan) -> bool:
+    """Return whether an operator uses its store in batches. Rankings also scan it, which is fast only with kernels."""
+    if isinstance(plan.what, OverNode | StoredAggregationNode):
+        return plan.what.ranks_changing_rows and load_kernels() is not None
+    return isinstance(plan.what, _PACKED)
+
+
 class OperatorTask(OperatorServices):
     """Runs one partition of an operator, and serves as that operator's context.
 
@@ -60,7 +70,7 @@ class OperatorTask(OperatorServices):
         memory: MemoryBudget,
     ) -> None:
         super().__init__(plan, changelog.partition, flow, policies)
-        self.store = KeyedStore(memory, packed=isinstance(plan.what, _PACKED))
+        self.store = KeyedStore(memory, packed=_is_packed(plan))
         self._changelog = changelog
         self.offset = log.end  # All changelog records before this offset are included in the store.
         try:

@@ -2,16 +2,20 @@
 
 from collections import Counter
 from contextlib import closing
+from hashlib import blake2b
 from random import Random
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from moldau import streams as s
 from moldau.streams import App, Frame, TestDriver, col
-from moldau.streams.aggregation import elements
+from moldau.streams.aggregation import elements, multisets
 from moldau.streams.aggregation.multisets import Multiset, add_counts
+from moldau.streams.columnar.binary import as_spans
 from moldau.streams.operators.over import operator
+from moldau.streams.operators.over.rows import hash_column
 from moldau.streams.state.keyed_store import KeyedStore
 from tests.support.scale import seed_range
 
@@ -28,6 +32,7 @@ class Item(msgspec.Struct):
 @pytest.fixture(autouse=True)
 def _few_rows_are_a_large_batch(monkeypatch):
     monkeypatch.setattr(elements, "QUERY_ROWS", LARGE_ROWS)
+    monkeypatch.setattr(multisets, "QUERY_ROWS", LARGE_ROWS // 4)
     monkeypatch.setattr(operator, "QUERY_ROWS", LARGE_ROWS)
 
 
@@ -117,10 +122,50 @@ def test_a_row_is_retracted_from_a_top_n_whether_or_not_its_batch_has_nulls():
     assert [row["price"] for row in app.view("best").rows()] == [None]
 
 
-def test_a_retraction_of_an_unknown_element_is_ignored_in_a_batch_of_multisets():
+@pytest.mark.parametrize("column_rows", [1, 100])
+def test_a_retraction_of_an_unknown_element_is_ignored_in_a_batch_of_multisets(column_rows, monkeypatch):
+    monkeypatch.setattr(multisets, "QUERY_ROWS", column_rows)
     store = KeyedStore()
-    multisets = [Multiset(store, b"1"), Multiset(store, b"2")]
-    add_counts(multisets, [{b"a": 1}, {b"a": 255}])
-    applied = add_counts(multisets, [{b"a": -2, b"b": -1}, {b"a": 1, b"c": 2}])
+    both = [Multiset(store, b"1"), Multiset(store, b"2")]
+    add_counts(both, [{b"a": 1}, {b"a": 255}])
+    assert add_counts(both, [{b"a": 0}, {b"b": -1}]).growths == [0, 0]
+    applied = add_counts(both, [{b"a": -2, b"b": -1}, {b"a": 1, b"c": 2}])
     assert applied == ([{b"a": -1, b"b": 0}, {b"a": 1, b"c": 2}], [-1, 1])
     assert dict(store.range(b"")) == {b"2a": b"256", b"2c": b"2"}
+
+
+@pytest.mark.slow
+def test_the_hashes_of_a_column_are_blake2b():
+    values = [Random(size).randbytes(size) for size in range(400)]
+    assert hash_column(as_spans(values)).to_list() == [blake2b(value, digest_size=16).digest() for value in values]
+
+
+def top_records(rank, seed):
+    """Change many items with rising timestamps, and finally delete all. Return the records of their top-N."""
+    random = Random(seed)
+    names = ["x", '"\\/\0\b\x1f\x7f\u2028é', "y" * 300 * (seed % 2)]
+    app = App("app")
+    options = {"group_by": "shop", "order_by": [s.descending("price"), "name"], "limit": ("place", 3)}
+    app.table("items", value=Item).over("top", {"place": rank}, **options).to("best")
+    with closing(TestDriver(app, now_ms=10**6, partitions=1, memory_bytes=1 if seed % 2 else 1 << 24)) as driver:
+        for commit, size in enumerate([100, 100, 4, 100, 20, 100, 4, 100]):
+            for at in range(size):
+                item = Item(random.choice("aaaabbc"), random.choice([None, *range(30)]), random.choice(names))
+                driver.put("items", item, key=str(random.randrange(150)), at=100 * commit + at)
+            driver.run()
+        for key in range(150):
+            driver.put("items", None, key=str(key))
+            if key % 15 == 14:
+                driver.run()
+        return [(record.key, record.value, record.timestamp) for record in driver.read("best")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("rank", [s.row_number, s.rank, s.dense_rank])
+def test_storing_the_rows_after_a_top_n_by_column_changes_no_record(rank, seed, monkeypatch):
+    monkeypatch.setattr(operator, "store_trailing", Mock(wraps=operator.store_trailing))
+    by_column = top_records(rank(), seed)
+    assert operator.store_trailing.called
+    monkeypatch.setattr(operator, "QUERY_ROWS", 1000)
+    assert by_column == top_records(rank(), seed)

@@ -189,6 +189,7 @@ class StoredGroups:
         for (place, number, tally), by_group in zip(self._numbered, batch.changes, strict=True):
             if isinstance(tally, MultisetTally):
                 places = [at for at, delta in enumerate(batch.groups) if delta.number in by_group]
+                places.sort(key=lambda at: batch.groups[at].group)  # The store indexes sorted keys faster.
                 groups = [batch.groups[at].group for at in places]
                 changes = [by_group[batch.groups[at].number] for at in places]
                 multisets = [Multiset(self._store, _MEMBER + group + number) for group in groups]

@@ -73,6 +73,11 @@ class OverNode(OperatorNode):
         return self.window is not None or self.is_ordered_by_time
 
     @property
+    def ranks_changing_rows(self) -> bool:
+        """Whether this is a top-N that keeps all rows until they are retracted."""
+        return self.limit is not None and self.takes_retractions and not self.is_timed
+
+    @property
     def expressions(self) -> list[Expr]:
         """All expressions that the sort keys and the window functions evaluate."""
         aggregates = [function.aggregate for function in self.functions.values() if function.aggregate is not None]

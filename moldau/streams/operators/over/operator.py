@@ -20,14 +20,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from functools import partial
-from itertools import islice, repeat
+from itertools import groupby, islice, repeat
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
+import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, concat_rows, deferred_values
 from moldau.streams.columnar.frames import QUERY_ROWS, cells, take_rows
 from moldau.streams.columnar.grouping import find_groups, sort_order
 from moldau.streams.dsl.over.step import OverNode
@@ -38,6 +39,7 @@ from moldau.streams.operators.over.candidates import due_times
 from moldau.streams.operators.over.results import Results
 from moldau.streams.operators.over.rows import Row, RowBuilder
 from moldau.streams.operators.over.sorted_groups import RowChange, SortedGroups
+from moldau.streams.operators.over.trailing_rows import store_trailing
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
 _PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"
@@ -69,6 +71,8 @@ class OverOperator:
         self._results = Results(node, context)
         # The changes received since the last commit, by due time and group key, and then by the row's key.
         self._new: dict[tuple[int, bytes], dict[bytes, RowChange]] = defaultdict(dict)
+        self._frames: list[pl.DataFrame] = []  # input that is not in `_new` yet, because larger batches are faster
+        self._may_have_pending = True  # False saves a range scan in each commit.
         self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
@@ -79,14 +83,22 @@ class OverOperator:
             if not node.takes_retractions:
                 frame = self._without(LATE, frame, due_times(node, frame[TIME]) < frame[STREAM_TIME] - node.grace_ms)
             frame = self._without(EXPIRED, frame, due_times(node, frame[TIME]) < self._expired_before)
-        if frame.height:
-            self._hold(frame if frame.height < QUERY_ROWS else _by_group(frame))
+        if frame.height and node.ranks_changing_rows:
+            self._frames.append(frame)
+        elif frame.height:
+            self._hold(_by_group(frame))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the changes that are due, delete unneeded rows, and return the time progress of the output."""
         times, node = progress.combined, self._node
+        frames, self._frames = self._frames, []
+        for _, alike in groupby(frames, lambda frame: VALUE in frame.columns):
+            if (frame := self._without_trailing(concat_rows(list(alike)))).height:
+                self._hold(_by_group(frame))
+        if self._may_have_pending and not node.is_timed:
+            self._may_have_pending = any(self._store.range(_PENDING, prefix_end(_PENDING)))
         # Changes without event time are due at once, so they bypass the store unless earlier changes are waiting there.
-        if node.is_timed or any(self._store.range(_PENDING, prefix_end(_PENDING))):
+        if self._may_have_pending:
             self._store_new()
         if not node.is_timed:
             self._new = defaultdict(dict, sorted(self._new.items(), reverse=True))
@@ -114,17 +126,43 @@ class OverOperator:
         self._context.drop(reason, frame.filter(is_dropped))
         return frame.filter(~is_dropped)
 
+    def _without_trailing(self, frame: pl.DataFrame) -> pl.DataFrame:
+        """Store the changes of a large batch that cannot affect the top-N, and return the other changes."""
+        if frame.height < QUERY_ROWS or not self._groups.cutoffs or not self._builder.has_columns:
+            return frame
+        groups = find_groups(frame[GROUP_KEY].to_frame())
+        if 2 * len(groups.firsts) > frame.height:  # At least one change of each group would remain.
+            return frame
+        group_keys = frame[GROUP_KEY].gather(groups.firsts).to_list()
+        lazy = deferred_values(lambda: self._values(frame), frame.height)
+        values = self._values(frame) if VALUE in frame.columns else lazy
+        try:
+            rows = self._builder.columns(frame, values)
+            self._check_size(int(rows.keys.sizes.max()), group_keys)
+        except RECORD_ERRORS:
+            return frame  # `_hold` finds and reports the bad records.
+        kinds = frame[CHANGE].to_numpy() if CHANGE in frame.columns else np.ones(frame.height)
+        prefixes = [_group(0, group_key) for group_key in group_keys]
+        cutoffs = list(map(self._groups.cutoffs.get, prefixes))
+        signs = np.where(kinds > 0, 1, -1)
+        return take_rows(frame, store_trailing(self._store, rows, signs, groups, prefixes, cutoffs))
+
+    def _values(self, frame: pl.DataFrame) -> list[Any]:
+        return self._context.values(0, frame) if VALUE in frame.columns else self._node.of.from_columns(frame)
+
+    def _check_size(self, row_key_bytes: int, group_keys: list[bytes]) -> None:
+        # Allow for three times the key's size, because the stored value repeats most of the key.
+        self._context.clock.size_limit.check(3 * (row_key_bytes + max(map(len, group_keys))), self._node.name)
+
     def _hold(self, frame: pl.DataFrame) -> None:
         """Buffer input records as changes. A retraction cancels a buffered insert of the same row."""
         node = self._node
-        values = self._context.values(0, frame) if VALUE in frame.columns else node.of.from_columns(frame)
+        values = self._values(frame)
         signs = [1 if kind > 0 else -1 for kind in cells(frame, CHANGE, 1)]
         group_keys = frame[GROUP_KEY].to_list()
         try:
             row_keys, rows = self._builder.rows(frame, values)
-            key_bytes = max(map(len, row_keys)) + max(map(len, group_keys))
-            # Allow for three times the key's size, because the stored value repeats most of the key.
-            self._context.clock.size_limit.check(3 * key_bytes, node.name)
+            self._check_size(max(map(len, row_keys)), group_keys)
         except RECORD_ERRORS as error:
             if frame.height > 1:
                 self._hold(frame[: frame.height // 2])
@@ -144,6 +182,7 @@ class OverOperator:
     def _store_new(self) -> None:
         """Move the buffered changes to the store, and add them to the pending changes of the same rows."""
         for (due, group_key), changes in self._new.items():
+            self._may_have_pending = True
             prefix = _PENDING + time_key(due) + key_prefix(group_key)
             for key, change in changes.items():
                 stored = self._store.get(prefix + key)
@@ -154,8 +193,9 @@ class OverOperator:
     def _apply(self, before: int, now_ms: int, most_rows: int) -> int:
         """Apply about `most_rows` changes that are due before a time, emit the results, and return the count."""
         count = 0
-        for (window, group_key), changes in self._take_pending(before, most_rows).items():
-            update = self._groups.update(_group(window, group_key), changes)
+        pending = self._take_pending(before, most_rows)
+        updates = self._groups.update({_group(*group): changes for group, changes in pending.items()})
+        for update, ((window, group_key), changes) in zip(updates, pending.items(), strict=True):
             while self._failures:
                 self._context.fail(0, {GROUP_KEY: group_key}, self._failures.pop())
             time = max(map(_time_of, changes))
@@ -179,6 +219,8 @@ class OverOperator:
             if new:
                 changes[group] = sorted(new.values(), key=_key_of)
                 count += len(new)
+        if not self._may_have_pending:
+            return changes
         for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):
             if count >= most_rows and not key.startswith(prefix):
                 break
@@ -219,6 +261,8 @@ class OverOperator:
 
 def _by_group(frame: pl.DataFrame) -> pl.DataFrame:
     """Put the rows of each group together, in their order. Their objects are then close together in memory."""
+    if frame.height < QUERY_ROWS:
+        return frame
     return take_rows(frame, sort_order(find_groups(frame[GROUP_KEY].to_frame()).numbers))
 
 

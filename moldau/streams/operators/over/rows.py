@@ -12,10 +12,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 from itertools import repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.aggregation.elements import (
@@ -26,9 +27,12 @@ from moldau.streams.aggregation.elements import (
     sort_keys,
     sort_words,
 )
-from moldau.streams.columnar.batch import TIME, numbered_batch
+from moldau.streams.columnar.batch import TIME, LazyValues, numbered_batch
+from moldau.streams.columnar.binary import as_spans, column_of, fixed_size, spans_of, spans_of_list, zipped
 from moldau.streams.columnar.column_reader import read_column
+from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
 from moldau.streams.dsl.aggregates import Aggregate
@@ -67,6 +71,27 @@ class Row(msgspec.Struct, array_like=True, gc=False):
 encode_row = msgspec.msgpack.Encoder().encode
 decode_row = msgspec.msgpack.Decoder(Row).decode
 
+_BIN8, _BIN32, _INT64 = 0xC4, 0xC6, 0xD3  # type tags of msgpack
+_EMPTY_HEAD = b"\x99\xc4\0\0\xc4\0"  # a row's array tag, an empty value, the time 0 and an empty order
+
+
+class RowColumns(NamedTuple):
+    """Rows that have neither terms nor results, by column. `tail` is the encoded end that they all share."""
+
+    keys: ValueSpans
+    values: ValueSpans
+    times: Numbers
+    orders: ValueSpans
+    tail: bytes
+
+    def encoded(self, at: Numbers) -> ValueSpans:
+        """Encode the rows at the given indexes for `decode_row`."""
+        values = self.values.taken(at)
+        orders = self.orders.taken(at)
+        times = _tagged(_INT64, self.times[at].astype(">i8"))
+        head = repeated(_EMPTY_HEAD[:1], len(at))
+        return zipped(head, _bin_heads(values), values, times, _bin_heads(orders), orders, repeated(self.tail, len(at)))
+
 
 class RowBuilder:
     def __init__(self, node: OverNode) -> None:
@@ -76,6 +101,21 @@ class RowBuilder:
         # A retraction may be encoded differently from its row, for example with a set in another order.
         self._may_vary = node.takes_retractions and node.of.is_nested and not has_canonical_json(node.of)
         self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())
+        has_terms = any(function.aggregate is not None for function in node.functions.values())
+        self.has_columns = not (has_terms or self._has_range or self._tiebreak or self._may_vary)
+
+    def columns(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues) -> RowColumns:
+        """Do the same as `rows` without an object for each record. This requires `has_columns`."""
+        node = self._node
+        batch = numbered_batch(frame, node.of, values)
+        # The key has a hash of the text, so do not depend on how polars formats floats.
+        has_floats = any(kind.family == "float" for kind in node.of.schema.values())
+        texts = None if has_floats else json_column(batch)
+        encoded = spans_of(self._serde.encode_column(batch.selected()) if texts is None else texts)
+        frame = batch.with_fields(node.columns)
+        orders = as_spans(self._orders([self._column(frame, key.of) for key in node.order], frame.height))
+        tail = encode_row(Row(b"", 0, b"", None, [None] * len(node.functions))).removeprefix(_EMPTY_HEAD)
+        return RowColumns(zipped(orders, hash_column(encoded)), encoded, frame[TIME].to_numpy(), orders, tail)
 
     def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> tuple[list[bytes], list[Row]]:
         """Return the store keys and the rows of the records. A bad record raises one of RECORD_ERRORS."""
@@ -165,6 +205,34 @@ def _hashes(values: Iterable[bytes]) -> list[bytes]:
         state.update(value)
         hashes.append(state.digest())
     return hashes
+
+
+def hash_column(values: ValueSpans) -> ValueSpans:
+    """Do the same as `_hashes` for a column."""
+    if (kernels := load_kernels("digest_kernels")) is None:
+        return as_spans(_hashes(column_of(values).to_list()))
+    words = np.empty((len(values.sizes), 2), np.uint64)
+    kernels.digests(*values, np.empty(8, np.uint64), np.empty(128, np.uint8), words)
+    return fixed_size(words.astype("<u8", copy=False).view("V16"))
+
+
+def repeated(value: bytes, count: int) -> ValueSpans:
+    return spans_of_list([value]).taken(np.zeros(count, np.int64))
+
+
+def _bin_heads(values: ValueSpans) -> ValueSpans:
+    """Return the msgpack header of each byte string."""
+    if values.sizes.max(initial=0) < 256:
+        return _tagged(_BIN8, values.sizes.astype("u1"))
+    return _tagged(_BIN32, values.sizes.astype(">u4"))
+
+
+def _tagged(tag: int, numbers: npt.NDArray[Any]) -> ValueSpans:
+    """Return the bytes of each number, preceded by the byte `tag`."""
+    pairs = np.empty(len(numbers), [("tag", "u1"), ("number", numbers.dtype)])
+    pairs["tag"] = tag
+    pairs["number"] = numbers
+    return fixed_size(pairs)
 
 
 def _positions(column: pl.Series, sign: int) -> list[Any]:

@@ -3,13 +3,13 @@
     group + a row's key + number (4 bytes)      a `Row`; the number tells equal rows apart
 
 The functions' results are stored with each row, so a retraction repeats exactly what was emitted. In a top-N,
-only the first rows have results. A change after those rows is just stored.
+only the first rows have results. A change after those rows is just stored; see also `trailing_rows`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import chain, islice
 from operator import itemgetter
@@ -27,8 +27,10 @@ from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
 Entry = tuple[bytes, Row]
 _NUMBER_BYTES = 4
-_FIRST, _SECOND = (number.to_bytes(_NUMBER_BYTES) for number in (0, 1))
+FIRST_COPY, SECOND_COPY = (number.to_bytes(_NUMBER_BYTES) for number in (0, 1))
 _NO_REACH = Reach()
+_CUTOFFS_MAX = 4096
+_CUTOFF_BYTES_MAX = 256
 
 
 class RowChange(msgspec.Struct, gc=False):
@@ -62,10 +64,30 @@ class SortedGroups:
         self._store = store
         self._evaluator = Evaluator(node, failed)
         self._back, self._ahead = node.reach(-1), node.reach(1)
+        self._writes: dict[bytes, bytes | None] = {}
+        # For some groups, a store key from which on no row is in the top-N. Only `_leading` can make it invalid.
+        self.cutoffs: dict[bytes, bytes] = {}
 
-    def update(self, group: bytes, changes: Sequence[RowChange]) -> GroupUpdate:
-        """Apply changes, which must be sorted by key, to a group. Return the results to retract and to emit."""
-        added, removed = self._numbered(group, changes)
+    def update(self, changes: Mapping[bytes, Sequence[RowChange]]) -> Iterator[GroupUpdate]:
+        """Apply each group's changes, which must be sorted by key. Yield its results to retract and to emit.
+
+        The rows of all groups are written together, so the caller must exhaust the iterator.
+        """
+        keys = [group + change.key + FIRST_COPY for group, rows in changes.items() for change in rows]
+        firsts = zip(keys, self._store.get_many(keys), strict=True)
+        numbered = [self._numbered(group, rows, firsts) for group, rows in changes.items()]
+        self._flush()
+        for group, (added, removed) in zip(changes, numbered, strict=True):
+            yield self._update(group, added, removed)
+        self._flush()
+
+    def _flush(self) -> None:
+        if self._writes:
+            self._store.put_many(self._writes, list(self._writes.values()))
+            self._writes = {}
+
+    def _update(self, group: bytes, added: list[Entry], removed: list[Entry]) -> GroupUpdate:
+        """Recompute a group whose retracted rows are deleted already."""
         if self._node.limit is None:
             old, new = self._around(group, added, sorted([*added, *removed])) if added or removed else ([], [])
         else:
@@ -84,11 +106,10 @@ class SortedGroups:
         return GroupUpdate(outdated, changed, revision)
 
     def _write(self, entries: list[Entry]) -> None:
-        """Store rows. Without retractions, a row outside a top-N can never enter it, and is deleted instead."""
-        if entries:
-            keeps_all = self._node.takes_retractions
-            values = [encode_row(row) if keeps_all or row.results else None for _, row in entries]
-            self._store.put_many([key for key, _ in entries], values)
+        """Queue rows for the store. Without retractions, a row outside a top-N can never enter it, and is deleted."""
+        keeps_all = self._node.takes_retractions
+        for key, row in entries:
+            self._writes[key] = encode_row(row) if keeps_all or row.results else None
 
     def trim(self, group: bytes, time: int) -> None:
         """Delete the rows that cannot be in the window frame of any row after `time`.
@@ -102,22 +123,24 @@ class SortedGroups:
             first_kept, _ = [*self._before(group, last, self._back, one_more=True), last][0]
             self._store.delete_range(group, first_kept)
 
-    def _numbered(self, group: bytes, changes: Sequence[RowChange]) -> tuple[list[Entry], list[Entry]]:
-        """Delete retracted rows from the store. Return the rows to add, and the deleted rows that were emitted.
+    def _numbered(
+        self, group: bytes, changes: Sequence[RowChange], firsts: Iterator[tuple[bytes, bytes | None]]
+    ) -> tuple[list[Entry], list[Entry]]:
+        """Queue the deletion of retracted rows. Return the rows to add, and the deleted rows that were emitted.
 
-        Equal rows get numbered keys. The retraction of an unknown row is ignored.
+        Equal rows get numbered keys. The retraction of an unknown row is ignored. `firsts` yields the key and the
+        stored value of each changed row's first copy.
         """
         added = []
         deleted = {}
-        keys = [group + change.key + _FIRST for change in changes]
-        for change, key, first in zip(changes, keys, self._store.get_many(keys), strict=True):
+        for change, (key, first) in zip(changes, firsts, strict=False):
             if first is None and change.copies == 1:
                 added.append((key, change.row))
                 continue
             prefix = group + change.key
             stored = 0 if first is None else self._copies(prefix)
             if first and stored == 1 and change.copies < 0:
-                deleted[key] = decode_row(first)
+                deleted[key] = first
                 continue
             if change.copies > 0:
                 added += [
@@ -125,14 +148,15 @@ class SortedGroups:
                 ]
             for number in range(max(0, stored + change.copies), stored):
                 numbered = _with_number(prefix, number) if number else key
-                deleted[numbered] = decode_row((self._store.get(numbered) if number else first) or b"")
-        if deleted:
-            self._store.put_many(deleted, [None] * len(deleted))
-        return added, [(key, row) for key, row in deleted.items() if row.results]
+                deleted[numbered] = (self._store.get(numbered) if number else first) or b""
+        if not deleted:
+            return added, []
+        self._writes.update(dict.fromkeys(deleted))
+        return added, _split_emitted(zip(deleted, map(decode_row, deleted.values()), strict=True))[0]
 
     def _copies(self, prefix: bytes) -> int:
         """Return the number of equal rows that are stored under `prefix`. There must be at least one."""
-        if self._store.get(prefix + _SECOND) is None:  # A direct lookup is cheaper than a range scan.
+        if self._store.get(prefix + SECOND_COPY) is None:  # A direct lookup is cheaper than a range scan.
             return 1
         last, _ = next(self._store.range(prefix, prefix_end(prefix), reverse=True))
         return int.from_bytes(last[-_NUMBER_BYTES:]) + 1
@@ -160,10 +184,16 @@ class SortedGroups:
         if not added and not removed:
             return [], [], 0
         first = min(added[:1] + removed[:1])
-        previous = self._previous(group, first[0])
-        if previous is not None and previous.results is None:
+        if group in self.cutoffs and first[0] >= self.cutoffs[group]:
             return [], [], 0
-        rows = [] if previous is None else [previous]
+        rows = []
+        for key, data in self._store.range(group, first[0], reverse=True):
+            rows.append(decode_row(data))
+            if rows[0].results is None:
+                self._set_cutoff(group, key)
+                return [], [], 0
+            break
+        self.cutoffs.pop(group, None)
         if rows and self._back != _NO_REACH:
             rows = [row for _, row in self._before(group, first, self._back, one_more=True)]
         start = len(rows)
@@ -171,9 +201,11 @@ class SortedGroups:
         old, later = _split_emitted(self._entries(first[0], prefix_end(group)))
         new = {key: replace(row, results=None) for key, row in old}
         last = b""
-        for key, row in merge(chain(list(new.items()), later), added):
+        stored = chain(list(new.items()), later or ())
+        for key, row in merge(stored, added) if later else sorted([*stored, *added]):
             set_ranks(row, rows[-1] if rows else None)
             if row.ranks[which] > limit:
+                self._set_cutoff(group, key)
                 break
             rows.append(row)
             new[key] = row
@@ -182,11 +214,12 @@ class SortedGroups:
             self._evaluator.evaluate(rows, range(start, len(rows)))
         return old, sorted(new.items()), bisect_right(added, last, key=itemgetter(0))
 
-    def _previous(self, group: bytes, key: bytes) -> Row | None:
-        """Return the last stored row of a group before `key`, or None."""
-        for _, data in self._store.range(group, key, reverse=True):
-            return decode_row(data)
-        return None
+    def _set_cutoff(self, group: bytes, key: bytes) -> None:
+        """Remember that the row with this key is not in the top-N, within a bounded amount of memory."""
+        if self._node.ranks_changing_rows and len(key) <= _CUTOFF_BYTES_MAX:
+            if len(self.cutoffs) >= _CUTOFFS_MAX:
+                self.cutoffs.clear()
+            self.cutoffs[group] = key
 
     def _before(self, group: bytes, edge: Entry, reach: Reach, *, one_more: bool = False) -> list[Entry]:
         """Return the stored rows before `edge` that are within `reach`, in ascending order."""
@@ -204,14 +237,14 @@ def _with_number(prefix: bytes, number: int) -> bytes:
     return prefix + number.to_bytes(_NUMBER_BYTES)
 
 
-def _split_emitted(entries: Iterator[Entry]) -> tuple[list[Entry], Iterator[Entry]]:
-    """Split sorted entries into those that are in the top-N, and an iterator over the others."""
+def _split_emitted(entries: Iterator[Entry]) -> tuple[list[Entry], Iterator[Entry] | None]:
+    """Split sorted entries into those that are in the top-N, and an iterator over the others if there are any."""
     emitted: list[Entry] = []
     for entry in entries:
         if entry[1].results is None:
             return emitted, chain([entry], entries)
         emitted.append(entry)
-    return emitted, entries
+    return emitted, None
 
 
 def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool) -> list[Entry]:
