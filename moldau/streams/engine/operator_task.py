@@ -8,7 +8,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.columnar.binary import count_of
-from moldau.streams.columnar.records import load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode

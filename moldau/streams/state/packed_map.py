@@ -18,7 +18,8 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.binary import ByteStrings, as_spans, binary, column_of, replaced
-from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Entry, Frames

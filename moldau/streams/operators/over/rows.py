@@ -31,8 +31,9 @@ from moldau.streams.columnar.batch import TIME, LazyValues, numbered_batch
 from moldau.streams.columnar.binary import as_spans, column_of, fixed_size, spans_of, spans_of_list, zipped
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.json_encoder import json_column
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
 from moldau.streams.dsl.aggregates import Aggregate
