@@ -27,6 +27,7 @@ from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.cleaner.batch_filter import LastRecord
 from moldau.core.log.cleaner.job import CleanerJob, CleanerReport, GroupDone, RoundDone, RoundFailed
 from moldau.core.log.cleaner.log_selection import DirtyRange, LogToClean, dirtiest_first, dirty_range, needs_cleaning
+from moldau.core.log.cleaner.overdue_rolls import OverdueRolls
 from moldau.core.log.cleaner.removal_schedule import RemovalSchedule, prepare_removal, removal_job
 from moldau.core.log.cleaner.segment_groups import SourceSegment
 from moldau.core.log.file_fencing import FilesGone
@@ -123,6 +124,7 @@ class LogCleaner:
         self._marks: dict[LogDirectory, dict[PartitionLog, _CleanOffset]] = {}
         self._backoffs: dict[PartitionLog, _Backoff] = {}
         self._removals = RemovalSchedule()
+        self._overdue = OverdueRolls()
         self._removed_last = False  # whether the last round removed deleted streams
         self._round: _ActiveRound | None = None
         self._due_ms = 0
@@ -193,6 +195,8 @@ class LogCleaner:
 
         If a log cannot be cleaned until its directory has been checkpointed, the directory is added to `unstable`.
         """
+        compacted = self._available(now_ms, lambda log: log.config.compacted)
+        self._overdue.roll((log for _, log, _ in compacted), self._clock.wall_ms())
         due = dirtiest_first(self._candidates(now_ms))
         for candidate in due:
             settled = candidate._replace(dirt=_stable_range(candidate))
@@ -338,6 +342,8 @@ class LogCleaner:
             # The round made no progress because of an open transaction. The transaction's marker may be in a segment
             # that still needs a checkpoint, so request a checkpoint and retry later.
             self._backoffs[log] = _Backoff(0, self._clock.monotonic_ms() + self._config().backoff_ms)
+            if not job.index_runs and _has_marker_in_active_segment(log, job.upto):
+                log.roll_soon()  # the cleaner process reads only closed segments
             _request_checkpoint(running.directory)
         else:
             name = REMOVAL_OFFSETS_FILE if job.index_runs else CLEANER_OFFSETS_FILE
@@ -454,6 +460,12 @@ def _removes_too_much(running: _ActiveRound) -> bool:
     if running.job.index_runs:
         return False  # cleaning an event topic keeps the records that mark streams as deleted, so it is always safe
     return not log.config.compacted or (log.replica.under_replicated and not running.job.keeps_deletions)
+
+
+def _has_marker_in_active_segment(log: PartitionLog, upto: int) -> bool:
+    """Return whether the transactions that were open at the offset `upto` have all ended in the active segment."""
+    first_open = log.producers.first_open()
+    return log.segments[-1].base_offset == upto and (first_open is None or first_open >= upto)
 
 
 def _lost_runs(running: _ActiveRound, failure: RoundFailed) -> bool:

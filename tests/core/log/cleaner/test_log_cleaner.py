@@ -15,7 +15,8 @@ from moldau.core.log.cleaner.log_cleaner import MAP_BYTES_MAX, UNSTABLE_RETRY_MS
 from moldau.core.log.config import PAGE_CACHE
 from moldau.core.log.file_names import CLEANED_SUFFIX, CLEANER_OFFSETS_FILE, METADATA_TOPIC, SWAP_SUFFIX
 from moldau.core.log.recovery.checkpoint_files import decode_offsets
-from moldau.core.protocol.batch import ProducerSequence, Record
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
+from tests.support.log.cleaning_rig import NOW, batch_of
 from tests.support.log.compactor import COMPACTED, Compactor
 from tests.support.log.log_rig import ROOT, Heard
 
@@ -477,3 +478,19 @@ def test_a_cut_log_is_not_taken_for_compacted() -> None:
     made.fill(topic="bills")
     made.run()
     assert decode_offsets(made.rig.disk.read_file(CHECKPOINT)).get(("orders", 0), 0) <= 1
+
+
+def test_a_transaction_that_ends_in_the_active_segment_is_compacted() -> None:
+    compactor = Compactor()
+    log = compactor.log()
+    for number in range(30):
+        batch = batch_of(0, [(b"key", b"value")], producer=ProducerSequence(7, 0, number), transactional=True)
+        assert log.append(batch, 0, transactional=True) == number
+        compactor.rig.settle()
+    base_offset = active(compactor)
+    compactor.run()
+    assert active(compactor) == base_offset, "an open transaction causes no roll"
+    commit = Record(0, NOW, b"\0\0\0\1", bytes(6))
+    log.append_marker(build_batch([commit], control=True, transactional=True, producer=ProducerSequence(7, 0, -1)), 0)
+    compactor.run(60)
+    assert [record.offset for record in compactor.records() if record.key == b"key"] == [29]
