@@ -70,7 +70,12 @@ from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
-from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.create_topics import (
+    CreatableTopic,
+    CreatableTopicResult,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.mirrors import MIRROR
 
@@ -222,20 +227,31 @@ class Admin:
                     raise
 
     def _default_factor(self, name: str) -> int:
-        """Return the cluster's default replication factor, or -1 if it is unknown or the cluster is small.
-
-        A dry run of CreateTopics reports the factor without needing a cluster ACL. It is sent with Moldau's own client,
-        because librdkafka hides the result.
-        """
+        """Return the cluster's default replication factor, or -1 if it is unknown or the cluster is small."""
         if len(self.description().brokers) <= PREFERRED:
             return BROKER_DEFAULT
+        defaults = self._topic_defaults(name)
+        return defaults.replication_factor if defaults else BROKER_DEFAULT
+
+    def default_topic_config(self, name: str, key: str) -> str | None:
+        """Return the value that a new topic would inherit for a config, or None if the cluster does not tell."""
+        defaults = self._topic_defaults(name)
+        configs = defaults.configs if defaults else None
+        return next((config.value for config in configs or () if config.name == key), None)
+
+    def _topic_defaults(self, name: str) -> CreatableTopicResult | None:
+        """Return what a new topic would get by default, or None if the request fails.
+
+        A dry run of CreateTopics reports that without needing a cluster ACL. It is sent with Moldau's own client,
+        because librdkafka hides the result.
+        """
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
-            return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0].replication_factor
+            return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0]
         # Ignore the error, because Moldau's own client may not support the login mechanism. Any other problem is
         # reported when the topic is created.
-        except MoldauError:
-            return BROKER_DEFAULT
+        except (MoldauError, OSError):
+            return None
 
     def delete_topic(self, name: str) -> None:
         with _changing("delete", name):

@@ -9,6 +9,7 @@ from contextlib import suppress
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
 from moldau.streams.editing.manifest import checkpoint_topic, manifest_topic
 from moldau.streams.errors import KeysMoved, MissingSourceTopic, NotCopartitioned, StateMismatch
@@ -21,7 +22,9 @@ _SEGMENT_BYTES = str(50 << 20)
 # records that it has consumed. A tenant's limits may impose a shorter retention. The program then stops if unprocessed
 # records were deleted.
 _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
-_CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
+# The lag limits how long a deleted row stays in a changelog. Hosted clusters may reject less than seven days.
+_MAX_LAG = "max.compaction.lag.ms"
+_CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES, _MAX_LAG: str(7 * 24 * 3_600_000)}
 
 EnsureTopic = Callable[[str, int, dict[str, str]], int]  # takes a topic, partition count and configs
 
@@ -49,7 +52,7 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]
     """
 
     def ensure(topic: str, partitions: int, configs: dict[str, str]) -> int:
-        if topic in deleted and cluster.create_unless_exists(topic, partitions, -1, configs):
+        if topic in deleted and _create(cluster, topic, partitions, configs):
             return partitions
         return ensure_topic(cluster, topic, partitions, configs)
 
@@ -185,9 +188,35 @@ def _partitions(cluster: Admin, topic: str) -> int:
 def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
     """Create the topic if it is missing, and return its partition count."""
     # Check first, because CreateTopics needs the create right even for an existing topic.
-    if not cluster.has_topic(topic) and cluster.create_unless_exists(topic, partitions, -1, configs):
+    if not cluster.has_topic(topic) and _create(cluster, topic, partitions, configs):
         return partitions
     # Wait for the topic's metadata. Another process may have just created the topic, so some brokers may not know it
     # yet.
     (details,) = cluster.new_topics([topic])
     return len(details.partitions)
+
+
+def _create(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> bool:
+    """Create a topic, and return False if it exists.
+
+    The maximum compaction lag is left out if the cluster's default is shorter, or if the cluster rejects it.
+    """
+    required = {name: value for name, value in configs.items() if name != _MAX_LAG}
+    if _MAX_LAG not in configs or _inherits_shorter_lag(cluster, topic, int(configs[_MAX_LAG])):
+        return cluster.create_unless_exists(topic, partitions, -1, required)
+    try:
+        return cluster.create_unless_exists(topic, partitions, -1, configs)
+    except KafkaException as error:
+        # Brokers and their policies reject a config with various codes. Lower codes are the client's, such as timeouts.
+        if error.args[0].code() < ErrorCode.UNKNOWN_SERVER_ERROR:
+            raise
+        reason = error.args[0].str()
+    is_created = cluster.create_unless_exists(topic, partitions, -1, required)
+    if is_created:
+        logger.warning("%s was created without %s, so deleted rows may stay in it: %s", topic, _MAX_LAG, reason)
+    return is_created
+
+
+def _inherits_shorter_lag(cluster: Admin, topic: str, lag_ms: int) -> bool:
+    default = cluster.default_topic_config(topic, _MAX_LAG) or ""
+    return default.isdecimal() and int(default) < lag_ms

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.core.base.options import LONG_MAX
 from moldau.streams import App, StateMismatch, count
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.errors import MissingSourceTopic, NotCopartitioned
@@ -35,6 +37,39 @@ def test_internal_topics_are_created_and_checked_against_their_input(tmp_path: P
         make_topic(address, "test-counts-changelog", 1)
         with pytest.raises(StateMismatch, match="has 1 partitions, but its input has 3"):
             prepare_topics(cluster, plan)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "rejection", "lag_ms"),
+    [
+        ({}, None, 604_800_000),
+        ({"log.cleaner.max.compaction.lag.ms": "3600000"}, None, 3_600_000),
+        ({}, KafkaError.POLICY_VIOLATION, LONG_MAX),
+        ({}, KafkaError.INVALID_CONFIG, LONG_MAX),
+    ],
+    ids=["default", "shorter default", "forbidden", "unknown"],
+)
+def test_a_new_changelog_has_a_compaction_lag_if_possible(tmp_path, caplog, monkeypatch, settings, rejection, lag_ms):
+    create = Admin.create_topic
+
+    def create_with_policy(cluster, name, partitions, factor, configs):
+        if rejection and "max.compaction.lag.ms" in configs:
+            raise KafkaException(KafkaError(rejection))
+        create(cluster, name, partitions, factor, configs)
+
+    monkeypatch.setattr(Admin, "create_topic", create_with_policy)
+    app = App("test")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+    with small_broker(tmp_path, settings) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        cluster = Admin(Connection.build(address, ""))
+        make_topic(address, "words", 1)
+        prepare_topics(cluster, app.plan())
+        configs = {config.name: config.value for config in cluster.topic_configs("test-counts-changelog")}
+    assert configs["cleanup.policy"] == "compact"
+    assert configs["max.compaction.lag.ms"] == str(lag_ms)
+    assert ("created without max.compaction.lag.ms" in caplog.text) == bool(rejection)
 
 
 class Row(msgspec.Struct):
