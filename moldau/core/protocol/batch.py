@@ -314,7 +314,7 @@ def pack_batch(
     last_delta: int | None = None,
     base_offset: int = 0,
     leader_epoch: int = 0,
-    compression: str = "none",
+    compression: str | codecs.CompressionCodec = "none",
     producer: ProducerSequence = NO_PRODUCER,
     transactional: bool = False,
     control: bool = False,
@@ -323,7 +323,7 @@ def pack_batch(
 
     By default, the header gives them one timestamp and consecutive offsets.
     """
-    codec = codecs.by_name(compression)
+    codec = codecs.by_name(compression) if isinstance(compression, str) else compression
     data = codec.compress(records)
     producer_id, producer_epoch, base_sequence = producer
     head = HEADER.pack(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from functools import cache, partial
 from types import ModuleType
 
 import numpy as np
@@ -15,6 +16,7 @@ import numpy as np
 from moldau.client.model import PartitionKey
 from moldau.client.producer.open_batch import BATCH_BYTES, EncodedBatch, OutgoingBatch, RecordTuple
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch, pack_batch
+from moldau.core.protocol.compression import CompressionCodec, by_name
 from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans
 from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.records import ValueSpans
@@ -23,6 +25,8 @@ from moldau.streams.engine.error_handling import OffsetCallback
 CHUNK_RECORDS_MIN = 1024  # A shorter list is not worth loading the compiled encoder.
 # This is more than a record needs besides its key and value. It also keeps a batch within `RECORDS_MAX`.
 _RECORD_BYTES = 32
+# This level is twice as fast as the default for rows with ids and times, and its output is a tenth larger.
+_LZ4_LEVEL = -7
 
 
 class ChangelogBuffer:
@@ -81,7 +85,7 @@ class ChangelogBuffer:
                 buffer[:size].tobytes(),
                 count=count,
                 timestamp=now_ms,
-                compression=self._compression,
+                compression=_chunk_codec(self._compression),
                 transactional=True,
             )
             yield EncodedBatch(data, count)
@@ -101,3 +105,19 @@ class ChangelogBuffer:
     def clear(self) -> None:
         self.batches = {}
         self._open.clear()
+
+
+@cache
+def _chunk_codec(name: str) -> CompressionCodec:
+    """Return a codec by its name. For lz4, prefer the package `lz4`, because cramjam lacks the fast levels."""
+    codec = by_name(name)
+    if name != "lz4":
+        return codec
+    try:
+        from lz4.frame import compress
+    except ImportError:
+        return codec
+    # Kafka's reader needs independent blocks.
+    return codec._replace(
+        compress=partial(compress, compression_level=_LZ4_LEVEL, block_linked=False, store_size=False)
+    )
