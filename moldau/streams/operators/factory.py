@@ -96,6 +96,21 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     TableJoinNode: JoinedTable,
     TopicVersionsNode: TopicVersions,
 }
+# These operators run Python code for each row, even in a large batch.
+ROW_BY_ROW = {
+    AsofJoinNode,
+    DeduplicationNode,
+    ExactLookupNode,
+    FinalResultsNode,
+    GroupVersionsNode,
+    JoinedRowsNode,
+    JoinVersionsNode,
+    KeyedRowsNode,
+    KeyedVersionsNode,
+    MaterializedNode,
+    TableLookupNode,
+    TopicVersionsNode,
+}
 
 
 def create_operator(node: OperatorNode, context: OperatorContext) -> Operator:

@@ -53,6 +53,7 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph, topics_of
+from moldau.streams.operators.factory import ROW_BY_ROW
 from moldau.streams.runtime.cuts.barrier import NO_CUTS
 from moldau.streams.runtime.guarantee import consistency, long_steps
 from moldau.streams.runtime.process_pool import ProcessPool
@@ -196,6 +197,13 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
     )
 
 
+def _why_row_by_row(step: Step) -> str:
+    """Return why a step never works on whole columns, or an empty string if it can."""
+    if has_function(step.what) or calls_function(step):
+        return "calls a Python function"
+    return "updates its state for each row" if type(step.what) in ROW_BY_ROW else ""
+
+
 def described(plan: ExecutionPlan) -> ProgramReport:
     """Return the static part of a program's status: its steps, tables and topics."""
     steps = [
@@ -203,7 +211,7 @@ def described(plan: ExecutionPlan) -> ProgramReport:
             _step(plan, step),
             parent=inputs[0] if len(inputs) == 1 else None,
             inputs=inputs,
-            row_by_row="calls a Python function" if has_function(step.what) or calls_function(step) else "",
+            row_by_row=_why_row_by_row(step),
         )
         for step, inputs in graph(plan)
     ]

@@ -29,14 +29,34 @@ def test_a_slow_function_is_charged_only_to_its_own_step():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("last", "reason"), [(b'{"name":"b"}', ""), (b'{"name" : "b"}', "builds an object"), (b"{", "decodes each record")]
+    ("other", "reason"), [(b'{"name":"b"}', ""), (b'{"name" : "b"}', "builds an object"), (b"{", "decodes each record")]
 )
-def test_a_source_says_why_it_does_not_decode_by_column(last, reason):
+def test_a_source_says_why_it_does_not_decode_by_column(other, reason):
     app = App("test")
     app.stream("in", errors="skip").group_by("name").aggregate("counts", n=count())
     driver = TestDriver(app)
-    for value in [b'{"name":"a"}'] * ROWS_MIN + [last]:
+    for value in [b'{"name":"a"}', other] * ROWS_MIN:
         driver.put("in", value)
     driver.run()
     (reported,) = driver._engine.clock.costs.row_by_row.values()
     assert reported.split()[:3] == reason.split()
+
+
+def test_an_operator_that_works_row_by_row_is_marked():
+    app = App("test")
+    app.sql("CREATE TABLE t (id INT PRIMARY KEY); CREATE MATERIALIZED VIEW v AS SELECT id % 2 AS odd FROM t")
+    assert [step.row_by_row for step in described(app.plan()).steps if step.row_by_row] == [
+        "updates its state for each row"
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("layouts", "reason"), [(1, ""), (ROWS_MIN, "converts each record separately")])
+def test_a_captured_table_says_if_its_events_are_converted_singly(layouts, reason):
+    app = App("test")
+    app.table("in", changes="debezium").to("out")
+    driver = TestDriver(app)
+    for number in range(ROWS_MIN):
+        driver.put("in", b'{"column_%d":1}' % (number % layouts), key=b'{"id":%d}' % number)
+    driver.run()
+    assert list(driver._engine.clock.costs.row_by_row.values()) == [reason]

@@ -132,7 +132,8 @@ class _Batch:
             at, times, keys, values = at[order], times[order], *(taken(pl.concat(part), order) for part in parts[2:])
         inherited = [_capture_headers(cell).inherited for cell in self.cells]
         headers = headers_column(_at(inherited, self.cell_indexes[at])) if any(inherited) else None
-        return ConvertedRecords(RecordColumns(keys, values, times, self.records.offsets[at], headers=headers), at.data)
+        records = RecordColumns(keys, values, times, self.records.offsets[at], headers=headers)
+        return ConvertedRecords(records, at.data, int(np.count_nonzero(self.is_pending)))
 
 
 class _EventDecoder:

@@ -38,7 +38,7 @@ class AppendedRows(PlainRecords):
         for index in sorted(corrections):
             reject(index, ValueError("the record corrects an earlier result, so its table needs a primary key"))
         kept = [index for index in range(len(records)) if index not in corrections]
-        converted, indexes = super().convert(records.only(kept), lambda at, error: reject(kept[at], error))
+        converted, indexes, _ = super().convert(records.only(kept), lambda at, error: reject(kept[at], error))
         return ConvertedRecords(converted, kept if indexes is None else [kept[at] for at in indexes])
 
 
@@ -82,7 +82,8 @@ class RowsWithKeys:
                 keys[index] = None
         indexes = [index for index, key in enumerate(keys) if key is not None]
         converted = RecordColumns(binary(keys), rows, records.timestamps, records.offsets, headers=records.headers)
-        return ConvertedRecords(converted if len(indexes) == len(keys) else converted.only(indexes), indexes)
+        valid = converted if len(indexes) == len(keys) else converted.only(indexes)
+        return ConvertedRecords(valid, indexes, len(pending))
 
     def captured(self, key: bytes | None, event: ChangeEvent, headers: RowHeaders) -> tuple[bytes | None, ChangeEvent]:
         """Convert a change event's key and row to their internal form. Raise one of `UNREADABLE` if invalid."""

@@ -24,10 +24,12 @@ class ConvertedRecords(NamedTuple):
     """The result of a conversion.
 
     `indexes` has each record's index before the conversion. It is None if the indexes are unchanged.
+    `singles` is the number of records that had to be converted one by one.
     """
 
     records: RecordColumns
     indexes: Sequence[int] | None = None
+    singles: int = 0
 
 
 class RecordConverter(Protocol):

@@ -106,12 +106,14 @@ class StreamReader:
         def reject(at: int, error: Exception) -> None:
             self.flow.policy.fail(original(at), error)
 
-        converted, indexes = self._converter.convert(records, reject)
+        converted, indexes, singles = self._converter.convert(records, reject)
         if len(converted) and indexes is None:
             self._run(owners, converted, original)
         elif indexes is not None and len(converted):
             kept = owners if isinstance(owners, int) else owners[np.asarray(indexes)]
             self._run(kept, converted, lambda at: original(indexes[at]))
+        if len(records) >= ROWS_MIN and 2 * singles > len(records):
+            self.flow.policy.clock.costs.row_by_row[self.flow.root.number] = "converts each record separately"
 
     def _run(self, owners: Owners, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
         """Decode converted records, and run the stream's steps on them."""

@@ -247,7 +247,7 @@ def test_a_batch_is_decoded_like_single_events(
         converter = TableChanges(source, row, formats, 1) if is_table else StreamChanges(source, row, formats)
         caplog.clear()
         errors: list[tuple[int, str]] = []
-        result, indexes = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
+        result, indexes, _ = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
         headers = None if result.headers is None else result.headers.to_list()
         return (
             errors,
@@ -303,7 +303,7 @@ def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed
     def convert() -> tuple[Any, ...]:
         errors: list[tuple[int, str]] = []
         converter = formatted_rows.RowsWithKeys(source, form.value, form, formats)
-        result, indexes = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
+        result, indexes, _ = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
         return errors, indexes, *zip(result.pairs(), result.offsets, strict=True)
 
     singly = convert()
