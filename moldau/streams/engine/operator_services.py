@@ -107,6 +107,11 @@ class OperatorServices:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
             self._flow.run(batch, rejections, owners, (partitions, offsets), topics=places[TOPIC])
 
+    def retract_held(self, frame: pl.DataFrame) -> None:
+        """Drop the output records that an unfinished step holds for the rows that `frame` retracts."""
+        if (output := self._flow.runner.output) is not None and output.held:
+            output.retract(frame, self._owners(frame))
+
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Set the stream time to FUTURE for the records that are too far ahead of the clock.
 

@@ -151,6 +151,8 @@ class OutputKeys(_ClaimedKeys):
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer the new values for the output topic, and track which rows have each output key."""
         self._changes.append(frame)
+        if not self._writes_outdated:
+            self._context.retract_held(frame)
         frame = frame.drop_nulls(GROUP_KEY) if frame[GROUP_KEY].null_count() else frame
         keys = frame[GROUP_KEY].to_list()
         if self._is_routed:

@@ -97,6 +97,9 @@ class OperatorContext(Protocol):
         are used in error messages.
         """
 
+    def retract_held(self, frame: pl.DataFrame) -> None:
+        """Drop the output records that an unfinished step holds for the rows that an input frame retracts."""
+
     def in_pieces(self, work: Callable[[int], int]) -> bool:
         """Call `work(most_rows)` repeatedly until it returns 0 or time runs out. Return whether the work is done.
 

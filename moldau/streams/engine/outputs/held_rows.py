@@ -6,7 +6,7 @@ The records share the table's changelog, so they need no topic of their own:
     0xC1 + a row's key in a `KeyedStore`      a `HeldRow` in msgpack
 
 A captured table keeps all its records, each under a running number (`time_key`). The same holds if several rows can
-share an output key.
+share an output key, but then a record is removed when its row changes again.
 
 No other changelog key starts with 0xC1. Snapshots do not include these records, so none is taken while any exist.
 
@@ -42,12 +42,13 @@ class HeldRow(msgspec.Struct, array_like=True):
     """The latest records of a table's row, by topic.
 
     `before` is a digest of the row that the topics still show. It is empty if they have no row, and None if unknown.
-    `epoch` is the highest epoch of any output when the row was stored.
+    `epoch` is the highest epoch of any output when the row was stored. `row_id` lets `discard` find an appended row.
     """
 
     before: bytes | None = None
     records: dict[str, HeldRecord] = {}
     epoch: int = 0
+    row_id: bytes = b""
 
 
 _decode = msgspec.msgpack.Decoder(HeldRow).decode
@@ -72,9 +73,14 @@ class HeldRows:
         self._changelog = changelog
         self._epochs = epochs
         self._epoch = max(epochs.values(), default=0)
+        self._keys: dict[bytes, list[bytes]] = {}  # the store keys of the appended rows, by `row_id`
+        self._last = 0  # the number of the last appended row, if it is known
 
     def restored(self) -> None:
-        self.size_bytes = sum(_size(data) for _, data in self.store.range(b""))
+        for key, data in self.store.range(b""):
+            self.size_bytes += _size(data)
+            if row_id := _decode(data).row_id:
+                self._keys.setdefault(row_id, []).append(key)
 
     def get(self, key: bytes) -> HeldRow | None:
         data = self.store.get(key)
@@ -89,15 +95,24 @@ class HeldRows:
 
     def append(self, row: HeldRow) -> None:
         """Store a row after all others."""
-        last = next((key_time(key) for key, _ in self.store.range(b"", reverse=True)), 0)
-        self.put(time_key(last + 1), row)
+        self._last = 1 + (self._last or next((key_time(key) for key, _ in self.store.range(b"", reverse=True)), 0))
+        self.put(key := time_key(self._last), row)
+        if row.row_id:
+            self._keys.setdefault(row.row_id, []).append(key)
+
+    def discard(self, row_id: bytes) -> None:
+        """Remove the appended rows that have this id."""
+        for key in self._keys.pop(row_id, ()):
+            self.put(key, HeldRow())
 
     def take(self) -> Iterator[tuple[HeldRow, int]]:
         """Remove and yield the rows one by one, each with its size."""
         for key, data in self.store.range(b""):
             self.store.delete(key)
             self.size_bytes -= _size(data)
-            yield current_row(data, self._epochs), _size(data)
+            row = current_row(data, self._epochs)
+            self._keys.pop(row.row_id, None)
+            yield row, _size(data)
 
     def write_changes(self) -> None:
         keys, values = self.store.take_changes()

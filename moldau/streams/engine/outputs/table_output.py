@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -10,8 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 import polars as pl
+from msgspec.msgpack import encode
 
-from moldau.streams.columnar.batch import CHANGE, KEY, ColumnBatch
+from moldau.streams.columnar.batch import CHANGE, KEY, ROW_KEY, ColumnBatch
 from moldau.streams.columnar.binary import last_indexes
 from moldau.streams.columnar.frames import cells, take_rows
 from moldau.streams.columnar.serde import ValueSerde
@@ -78,6 +80,14 @@ class TableOutput:
         if step is self._compared and not self._keeps_all:
             self._changes.append((batch, owners))
 
+    def retract(self, frame: pl.DataFrame, owners: Owners) -> None:
+        """Remove the held records of the re-keyed rows that `frame` retracts."""
+        partitions = np.broadcast_to(owners, frame.height).tolist()
+        columns = frame[KEY].to_list(), cells(frame, ROW_KEY, b""), cells(frame, CHANGE, 1)
+        for partition, key, original, kind in zip(partitions, *columns, strict=True):
+            if kind < 0 and partition in self.held:
+                self.held[partition].discard(encode((key, original)))
+
     def add(self, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
         self._writes.append(_Write(sink, batch, rejections, owners))
 
@@ -100,7 +110,8 @@ class TableOutput:
         writes, self._writes = self._writes, []
         for sink, batch, rejections, owners in writes:
             for partition, piece in split_batch(batch, owners):
-                self._sinks.send(sink, piece, rejections, is_table=True, divert=partial(self._divert, rows, partition))
+                divert = partial(self._divert, rows, partition, _original_keys(piece.frame))
+                self._sinks.send(sink, piece, rejections, is_table=True, divert=divert)
         for (partition, key), row in rows.items():
             if row.before is not None and row.before == latest[partition, key]:
                 row.records.clear()
@@ -154,6 +165,7 @@ class TableOutput:
         self,
         rows: Mapping[_RowId, HeldRow],
         owner: int,
+        originals: Mapping[bytes, deque[bytes]],
         row_key: bytes,
         topic: str,
         key: bytes | None,
@@ -164,7 +176,12 @@ class TableOutput:
     ) -> None:
         """Hold a finished record. It replaces its row's earlier record, unless the table writes all records."""
         record = HeldRecord(key, value, timestamp, headers)
-        if self._keeps_all:
+        if isinstance(self.table.what, OutputKeysNode) and key is not None:
+            # A record without an original key only fills the gap that a removed row has left.
+            self._stored(owner).discard(filler := encode((row_key, topic)))
+            row_id = encode((row_key, originals[row_key].popleft())) if originals.get(row_key) else filler
+            self._stored(owner).append(HeldRow(None, {topic: record}, row_id=row_id))
+        elif self._keeps_all:
             self._stored(owner).append(HeldRow(None, {topic: record}))
         else:
             rows[owner, row_key].records[topic] = record
@@ -178,6 +195,15 @@ class TableOutput:
             self._policy.fail(OriginalRecord(self.table.label, partition, None, record.key, record.value, None), error)
             with suppress(Unwritable):
                 self._policy.write(topic, record.key, None, record.timestamp)
+
+
+def _original_keys(frame: pl.DataFrame) -> Mapping[bytes, deque[bytes]]:
+    """Return the keys that records had before they were re-keyed, in order, for each of their new keys."""
+    originals: defaultdict[bytes, deque[bytes]] = defaultdict(deque)
+    if ROW_KEY in frame.columns:
+        for key, original in zip(frame[KEY].to_list(), cells(frame, ROW_KEY, b""), strict=True):
+            originals[key].append(original)
+    return originals
 
 
 def _last_of_each_key(writes: Sequence[_Write]) -> Iterator[_Write]:

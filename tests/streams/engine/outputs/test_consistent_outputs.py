@@ -82,6 +82,20 @@ def test_rows_that_share_an_output_key_are_all_written_in_order():
     assert written(driver) == [(b"same", 0), (b"same", 1), (b"same", 2)]
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_row_with_a_new_key_is_written_only_with_its_last_value(restarts):
+    app = App("bank")
+    app.table("accounts", value=Account).with_key(lambda _: "same").to("balances")
+    driver = TestDriver(app, partitions=2)
+    for key, cents in ("passing", 1), ("passing", None), ("ann", 2), ("bob", 3), ("ann", 4):
+        if restarts:
+            driver.restart()
+        driver._engine.incomplete_topics = {"accounts"}
+        driver.send("accounts", cents and Account(cents), key=key)
+    finish(driver)
+    assert written(driver) == [(b"same", 3), (b"same", 4)]
+
+
 @pytest.mark.parametrize("is_held", [False, True])
 def test_a_captured_table_writes_each_change(is_held):
     driver = TestDriver(bank(changes="debezium"))
