@@ -392,21 +392,27 @@ class TransactionalWriter:
         self._writes = []
         self._size = 0
         self._sent = None
+        has_changelog_records = not self._buffers_changelogs
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the abort may have left a gap in the old producer's sequence numbers
         self._producer.begin_transaction()
+        if has_changelog_records:  # Both clients must not write to a changelog in the new epoch.
+            self._stop_direct_writes()
         self._rewrite(records)
 
     def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
         """Add the offsets to the transaction, and write the buffered records."""
         send = partial(self._send_offsets, positions, group)
-        if self._buffers_changelogs and self._sent is None and any(position.offset >= 0 for position in positions):
+        while self._buffers_changelogs and self._sent is None and any(position.offset >= 0 for position in positions):
             records = self._buffer or []
             timeout_s = min(_REQUEST_TIMEOUT_S, self._producer_timeout_ms / 1000)
             if self._direct.write(records, self._changelogs.batches, send, timeout_s):
                 self._sent = len(records)
                 return
-            self._stop_direct_writes()
+            if records:  # An output topic may be missing, which does not concern the changelogs.
+                self._stop_buffering()
+            else:
+                self._stop_direct_writes()
         send()
 
     def _send_offsets(self, positions: list[TopicPartition], group: Any) -> None:

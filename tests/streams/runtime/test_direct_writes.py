@@ -194,7 +194,21 @@ def test_changelog_chunks_hold_each_record_once_and_in_order(connection, event, 
     sent = [RecordBatch(data.records) for request in requests for data in request.topic_data[0].partition_data]
     assert all(batch.size <= 20_000 or batch.count == 1 for batch in sent)
     is_all_direct = sum(batch.count for batch in sent) >= 2 * len(expected[1])
-    assert is_all_direct == (event not in ("missing topic", "no offsets"))
+    assert is_all_direct == (event != "no offsets")
+
+
+def test_a_repeat_does_not_share_a_changelog_between_both_clients(program: Program) -> None:
+    """The broker would drop the second client's first batch as a duplicate."""
+    changelog = ChangelogWriter(program.name, 1, program.writer.write, program.writer.write_changes)
+    changelog.write([b"without offsets"], [b""], None)
+    program.writer.commit()
+    changelog.write([b"repeated"], [b""], None)
+    program.send(*[b"output"] * 5000)
+    program.writer.repeat_transaction()
+    program.commit()
+    changelog.write([b"later"], [b""], None)
+    program.commit()
+    assert [record.key for record in program.records(1)] == [b"without offsets", b"repeated", b"later"]
 
 
 def test_a_transaction_without_offsets_is_committed(program: Program) -> None:
