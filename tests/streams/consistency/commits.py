@@ -43,7 +43,7 @@ class CommitChecker:
         self.offsets |= commit.offsets
         is_checked = commit.is_alone and not self._workload.waits
         for view, changes in commit.changes.items():
-            if is_checked:
+            if is_checked and view not in self._workload.with_each_change:
                 self._require_net_changes(view, changes)
             self._views[view] = _applied(self._views[view], changes)
             self._compared_at.pop(view, None)

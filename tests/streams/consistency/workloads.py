@@ -60,6 +60,7 @@ class Workload(Protocol):
     inputs: list[Input]
     views: dict[str, set[str]]
     with_shared_keys: set[str]  # the views in which several rows may have one key; each of those rows is written
+    with_each_change: set[str]  # the views that copy a captured table, which writes each of its changes
     skips_equal_rows: bool  # whether a view never writes the value that a key already has
     waits: bool
     now_ms: int
@@ -81,6 +82,7 @@ class SqlWorkload:
     def __init__(self, seed: int, partitions: int, count: int, *, waits: bool = False) -> None:
         self.waits = waits
         self.with_shared_keys = set()
+        self.with_each_change = set()
         self._queries = {f"v{number}": query for number, query in enumerate(self._choose_queries(Random(seed)))}
         views = self._queries | {"total": "SELECT count(*) AS n FROM v0"}
         self._queries["total"] = f"SELECT count(*) AS n FROM ({self._queries['v0']})"
@@ -159,6 +161,7 @@ class PythonWorkload:
         self.text = program.text
         self._tables = program.topics
         self.with_shared_keys = {view for view, rows in self._tables.items() if rows.keys is not Keys.UNIQUE}
+        self.with_each_change = _captured_outputs(program)
         topics = [topic for topic in STREAM_TOPICS + TABLE_TOPICS if f'"{topic}"' in self.text]
         self.views = {
             view: {topic for topic in topics if f"'{topic}'" in rows.sql} for view, rows in self._tables.items()
@@ -200,6 +203,16 @@ def _table_program(random: Random, *, waits: bool) -> Program:
         # With emit="record", a program asks for more than the net changes.
         if len(named) > 1 and _is_consistent(program) != waits and 'emit="record"' not in program.text:
             return program
+
+
+def _captured_outputs(program: Program) -> set[str]:
+    """Return the output topics that follow a captured table without another stateful step."""
+    copies = set()
+    for step in program.used_steps:
+        is_captured = step.operator == "source" and "debezium" in program.relations[step.variable].python
+        if is_captured or (step.operator in ("filter_rows", "map_rows") and step.inputs[0] in copies):
+            copies.add(step.variable)
+    return set(replace(program, outputs=tuple(out for out in program.outputs if out.variable in copies)).topics)
 
 
 def _is_consistent(program: Program) -> bool:
