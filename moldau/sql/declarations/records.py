@@ -61,10 +61,11 @@ class RowReader:
         needed = self._table.computed.with_inputs(set(names))
         fields = [field for column, field in self._table.rows.attributes.items() if column in needed]
         is_flat = source.format == "json" and not (is_keyed or source.changes)
-        project = self._table.rows.json_projection(fields) if is_flat and fields else lambda _: None
+        projection = self._table.rows.projection(fields, None) if is_flat and fields else None
         chunks = self._converted(filter)
         for partition, records in self._applied(chunks) if is_keyed and source.changes else chunks:
-            columns = project(records) if records.is_from_kernels else None
+            spans = records.spans if records.is_from_kernels else None
+            columns = None if projection is None or spans is None else projection.read(spans)
             if columns is None:
                 records, columns = self._decoded(partition, records, fields)
             records, columns = self._named(partition, records, columns, names)

@@ -29,12 +29,13 @@ from moldau.sql.views.column_types import column_types, example_row, parsed_type
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.value_decoders import schema_ids
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.sql.topics.column_projection import ColumnProjection
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
 from moldau.streams.sql.values.types import field_type
 
 # Creating a view's decoders takes longer than decoding the few new records of a repeated query, so they are kept.
-_json_projection = lru_cache(SqlRows.json_projection)
+_json_projection = lru_cache(ColumnProjection)
 
 
 @lru_cache
@@ -82,8 +83,9 @@ class ViewRows:
         self._run.check()
         fields = {name: self._rows.attributes[self.columns[name]] for name in names if name in self.columns}
         needed, columns = list(fields.values()), None
-        if needed and self._mask is None and self.view.format == JSON and batch.records.is_from_kernels:
-            columns = _json_projection(self._rows, tuple(needed))(batch.records)
+        spans = batch.records.spans if batch.records.is_from_kernels else None
+        if needed and self._mask is None and self.view.format == JSON and spans is not None:
+            columns = _json_projection(self._rows, tuple(needed)).read(spans)
         if columns is None:
             batch, columns = self._decode_singly(batch, needed)
         # Old records may lack a column that was added to the view later. An updating view needs no such check, because
