@@ -34,6 +34,7 @@ from moldau.streams.state.formats.internal_formats import SHAPE_KEY, TIMES_KEY
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 _PACKED = (
@@ -128,7 +129,13 @@ class OperatorTask(OperatorServices):
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._relay.add(frame)
-        self.operator.add(sender, frame)
+        # An operator may store a frame as one value, and stores split their values only for the default record size.
+        limit = self.clock.size_limit.message_bytes
+        if limit >= SizeLimit().message_bytes:
+            self.operator.add(sender, frame)
+            return
+        for piece in frame.iter_slices(max(1, limit // 2 // shuffle_format.row_bytes(frame))):
+            self.operator.add(sender, piece)
 
     def advance(self, inputs: InputProgress, now_ms: int) -> TimeProgress:
         """Run the operator for one commit, and write its changelog. Return the progress of its results."""

@@ -19,6 +19,7 @@ from moldau.streams.operators.joins.changing_rows import ChangingJoin
 from moldau.streams.state import row_index
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.row_index import Changes, RowIndex
+from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.testing import TestDriver
 from tests.support.scale import seed_range
 
@@ -140,3 +141,14 @@ def test_a_version_that_lacks_the_format_rejects_the_state(monkeypatch):
     monkeypatch.setattr(MatchNode, "state_format", "")
     with pytest.raises(StateMismatch, match=r"in the format of version 0\.5"):
         driver.restart()
+
+
+def test_queued_rows_fit_a_lowered_message_size(monkeypatch):
+    driver = TestDriver(sample_program())
+    driver._engine.clock.size_limit = SizeLimit(8000)
+    monkeypatch.setattr(OperatorServices, "in_pieces", lambda *_: False)
+    for key in range(100):
+        driver.put("l", Row("long key " * 10, key), key=str(key))
+    driver.run()
+    sizes = [len(record.value) for record in driver.read("app-equal-changelog")]
+    assert max(sizes) < 8000 < sum(sizes)
