@@ -11,14 +11,29 @@ from typing import Any, TypeVar, cast
 
 from llvmlite import ir  # type: ignore[import-untyped]
 from numba import njit, types
-from numba.core import cgutils
+from numba.core import cgutils, event
 from numba.extending import intrinsic
+
+from moldau.streams.columnar.kernel_loading import WORK_CLOCK
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 BLOCK = 32  # The vector size in bytes. LLVM splits vectors on CPUs with narrower registers.
 CACHE_LINE = 64
 _VECTOR = ir.VectorType(ir.IntType(8), BLOCK)
+
+
+class _Compilations(event.Listener):
+    """Pauses the clock of the steps' costs, so that a first run does not make a step look slow."""
+
+    def on_start(self, _event: Any) -> None:
+        WORK_CLOCK.pause()
+
+    def on_end(self, _event: Any) -> None:
+        WORK_CLOCK.resume()
+
+
+event.register("numba:compiler_lock", _Compilations())  # type: ignore[no-untyped-call]
 
 
 def kernel(function: _Function) -> _Function:

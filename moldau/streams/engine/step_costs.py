@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Callable
 
+from moldau.streams.columnar.kernel_loading import WORK_CLOCK
 from moldau.streams.dsl.topology import Step
 
 
@@ -16,7 +16,7 @@ class StepCosts:
     whose keys are `Step.number`.
     """
 
-    def __init__(self, now_s: Callable[[], float] = time.perf_counter) -> None:
+    def __init__(self, now_s: Callable[[], float] = WORK_CLOCK.now_s) -> None:
         self.seconds: defaultdict[int, float] = defaultdict(float)
         self.row_by_row: dict[int, str] = {}  # why a source's last large batch was not decoded by column, or ""
         self._now_s = now_s

@@ -1,8 +1,12 @@
 """Each step is charged its own time, and the steps that work row by row are named."""
 
+import itertools
+from types import SimpleNamespace
+
 import pytest
 
 from moldau.streams import App, TestDriver, col, count
+from moldau.streams.columnar import kernel_loading
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.runtime.status import described
 
@@ -60,3 +64,25 @@ def test_a_captured_table_says_if_its_events_are_converted_singly(layouts, reaso
         driver.put("in", b'{"column_%d":1}' % (number % layouts), key=b'{"id":%d}' % number)
     driver.run()
     assert list(driver._engine.clock.costs.row_by_row.values()) == [reason]
+
+
+@pytest.mark.slow
+def test_tombstones_do_not_make_a_table_decode_each_record():
+    app = App("test")
+    app.table("in").to("out")
+    driver = TestDriver(app)
+    for number in range(ROWS_MIN):
+        driver.put("in", b'{"n":%d}' % number if number % 3 else None, key=str(number))
+    driver.run()
+    assert list(driver._engine.clock.costs.row_by_row.values()) == ["builds an object for each value"]
+    assert {int(row.key): row.json()["n"] for row in driver.read("out")} == {n: n for n in range(ROWS_MIN) if n % 3}
+
+
+@pytest.mark.slow
+def test_compilation_is_charged_to_no_step(monkeypatch):
+    jit = kernel_loading.load_kernels("jit")
+    ticks = itertools.count()
+    monkeypatch.setattr(kernel_loading, "time", SimpleNamespace(perf_counter=ticks.__next__))
+    before = kernel_loading.WORK_CLOCK.now_s()
+    jit.njit(lambda: 1)()
+    assert kernel_loading.WORK_CLOCK.now_s() - before < next(ticks) / 4

@@ -213,14 +213,18 @@ class StreamReader:
         return ColumnBatch(frame, self.flow.root.value, values)
 
     def _decoded(self, owners: Owners, records: RecordColumns) -> ColumnBatch | None:
-        """Decode all values at once into a batch. Return None if any record is invalid or has a null value."""
+        """Decode all values at once into a batch. Return None if a record is invalid, or null in a stream."""
         rows = self._format.decode_batch(records)
         timestamps = records.timestamps
         try:
             if rows is None:
-                if None in records.values:
+                present = [value for value in records.values if value is not None]
+                if len(present) < len(records) and not (self.flow.root.is_table and self._field is None):
                     return None
-                rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
+                rows = self._format.decode(present)
+                if len(rows) < len(records):
+                    decoded = iter(rows)
+                    rows = [None if value is None else next(decoded) for value in records.values]
             if self._times is not None:
                 timestamps = np.fromiter(self._times(rows), np.int64, len(rows))
             elif self._computed:
