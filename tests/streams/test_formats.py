@@ -13,7 +13,7 @@ from moldau.serialization.schemas import parse
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams import App, TaskFailed, TestDriver, col, count, sum, tumbling
-from moldau.streams.columnar import class_schemas
+from moldau.streams.columnar.projections import class_schemas
 from moldau.streams.engine.topic_formats import TopicFormats
 
 REGISTRY_FORMATS = ["avro", "protobuf", "json-schema"]

@@ -5,15 +5,15 @@ import numpy as np
 from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import BIGINT
-from moldau.streams.columnar import json_kernels, kernels
+from moldau.streams.columnar.kernels import json_kernels, record_kernels
 from moldau.streams.columnar.records import ValueSpans
 
 if __name__ == "__main__":
     leave_stopping_to_parent()
     # Numba compiles a kernel for the types of its arguments, so the arrays need no records.
     data, numbers, table = np.zeros(64, np.uint8), np.empty(0, np.int64), np.empty((0, 5), np.int64)
-    kernels.read_records(data, table, numbers, table, table, numbers, numbers, data)
+    record_kernels.read_records(data, table, numbers, table, table, numbers, numbers, data)
     flat_columns(ValueSpans(data, numbers, numbers), {"field": BIGINT}, ["field"])
     json_kernels.instants(data, numbers, numbers, np.empty(0, np.bool_))
-    for copy in (kernels.concatenate, json_kernels.gather):
+    for copy in (record_kernels.concatenate, json_kernels.gather):
         copy(data, numbers, numbers, data, np.empty(1, np.int64))

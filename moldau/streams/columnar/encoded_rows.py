@@ -17,7 +17,7 @@ from moldau.streams.columnar.binary import lines_of
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
 from moldau.streams.columnar.json_encoder import json_column
-from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
+from moldau.streams.columnar.projections.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.records import load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.values.field_annotations import without_none

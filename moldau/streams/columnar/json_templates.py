@@ -20,8 +20,8 @@ import polars as pl
 from moldau.serialization.changes.cell_rules import CellRule, Output
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import UNREADABLE
-from moldau.streams.columnar.avro_plan import Path
 from moldau.streams.columnar.binary import binary, column_of, spans_of, taken, zipped
+from moldau.streams.columnar.projections.avro_plan import Path
 from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 
 _GROWTH_BYTES = 32  # The kernel makes a value at most this much longer.

@@ -32,11 +32,11 @@ WORK_CLOCK = WorkClock()
 
 
 @cache
-def load_kernels(module: str = "kernels") -> ModuleType | None:
-    """Import a kernel module of this package. Return None if Numba is not installed."""
+def load_kernels(module: str = "record_kernels") -> ModuleType | None:
+    """Import a module of the package `kernels`. Return None if Numba is not installed."""
     WORK_CLOCK.pause()
     try:
-        return import_module(f"{__package__}.{module}")
+        return import_module(f"{__package__}.kernels.{module}")
     except ImportError:
         return None
     finally:

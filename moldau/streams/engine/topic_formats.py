@@ -24,13 +24,13 @@ from moldau.streams.columnar.dataclass_defaults import writing_defaults
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
-from moldau.streams.columnar.projection import needed_fields
-from moldau.streams.columnar.projection_protocol import Projection
+from moldau.streams.columnar.projections.projection import needed_fields
+from moldau.streams.columnar.projections.projection_protocol import Projection
+from moldau.streams.columnar.projections.value_projection import projection_of
 from moldau.streams.columnar.records import SPANS_MIN, RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
-from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
@@ -202,7 +202,7 @@ class TopicFormats:
         if (rows := row_format(value.type)) is not None:
             return rows.decoder(self.payload_reader(topic, form, rows))
         if form in REGISTRY_FORMATS:
-            from moldau.streams.columnar.class_schemas import struct_decoder
+            from moldau.streams.columnar.projections.class_schemas import struct_decoder
 
             registry = self.registry.of_topic(topic)
             mirror = StructMirror(value.type, is_read=True)
@@ -241,7 +241,7 @@ class TopicFormats:
             return None if rows.key_columns else rows.projection(needed, registry)
         if registry is None:
             return projection_of(root)
-        from moldau.streams.columnar.class_schemas import class_projection
+        from moldau.streams.columnar.projections.class_schemas import class_projection
 
         return class_projection(root, needed, registry, REGISTRY_FORMATS[source.format])
 

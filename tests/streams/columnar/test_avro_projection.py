@@ -19,10 +19,10 @@ from moldau.serialization.errors import InvalidData
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.structs.readers import struct_reader
 from moldau.serialization.wire_format import prefix, schema_in
-from moldau.streams.columnar import schema_projection
 from moldau.streams.columnar.columns import field_column
+from moldau.streams.columnar.projections import schema_projection
+from moldau.streams.columnar.projections.schema_projection import SchemaProjection, binary_projection, to_structs
 from moldau.streams.columnar.records import RecordColumns, from_lists
-from moldau.streams.columnar.schema_projection import SchemaProjection, binary_projection, to_structs
 from moldau.streams.columnar.value_decoders import schema_ids
 from moldau.streams.dsl.values.schema import value_type
 from tests.support.simulation.seeds import Seeds

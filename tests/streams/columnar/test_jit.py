@@ -1,6 +1,6 @@
 """Compiling kernels."""
 
-from moldau.streams.columnar.jit import kernel
+from moldau.streams.columnar.kernels.jit import kernel
 
 
 def test_a_kernel_compiles_where_numba_cannot_cache_it() -> None:

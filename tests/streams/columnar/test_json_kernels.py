@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from moldau.streams.columnar import json_kernels as kernels
+from moldau.streams.columnar.kernels import json_kernels as kernels
 from tests.support.guarded_buffer import guarded_buffer
 from tests.support.scale import amount
 

@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, col, count, sum
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.projection import JsonProjection, needed_fields
+from moldau.streams.columnar.projections.projection import JsonProjection, needed_fields
+from moldau.streams.columnar.projections.value_projection import projection_of
 from moldau.streams.columnar.records import ValueSpans
-from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.topology import Step
 from tests.support.scale import amount, seed_range
 

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.serialization.schemas import parse
 from moldau.serialization.structs.readers import struct_reader
-from moldau.streams.columnar.schema_projection import binary_projection
+from moldau.streams.columnar.projections.schema_projection import binary_projection
 from moldau.streams.dsl.values.schema import value_type
 from tests.streams.columnar.test_avro_projection import DEFAULTS, assert_same_columns, damaged, records_of
 from tests.support.simulation.seeds import Seeds

@@ -15,8 +15,8 @@ import pytest
 from moldau.streams import App, TestDriver, col, count, header, sum, tumbling
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.json_cells import ROWS_MIN
+from moldau.streams.columnar.projections.value_projection import DictProjection, projection_of
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.columnar.value_projection import DictProjection, projection_of
 from moldau.streams.dsl.row_metadata import needs_headers
 from tests.streams.columnar.test_projection import spans
 from tests.support.scale import seed_range

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
     from moldau.serialization.structs.registry import StructRegistry
-    from moldau.streams.columnar.projection_protocol import Projection
+    from moldau.streams.columnar.projections.projection_protocol import Projection
     from moldau.streams.columnar.records import RecordColumns
 
 

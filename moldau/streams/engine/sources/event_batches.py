@@ -23,9 +23,9 @@ from moldau.serialization.changes.column_values import Conversion, dump_json
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.serialization.changes.wrappers import is_envelope
-from moldau.streams.columnar.avro_projection import avro_as_json
 from moldau.streams.columnar.binary import Flags, column_of, lines_of, nulls
 from moldau.streams.columnar.json_templates import Matches
+from moldau.streams.columnar.projections.avro_projection import avro_as_json
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
 

@@ -24,8 +24,8 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import frame_of, take_rows
 from moldau.streams.columnar.json_cells import ROWS_MIN
-from moldau.streams.columnar.projection import passes_json
-from moldau.streams.columnar.projection_protocol import Columns
+from moldau.streams.columnar.projections.projection import passes_json
+from moldau.streams.columnar.projections.projection_protocol import Columns
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.captured_tables import captured_row

@@ -12,10 +12,10 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, json_payload
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
-from moldau.streams.columnar.projection_protocol import Columns, fewest_unusual
+from moldau.streams.columnar.projections.projection import MAX_FIELDS, JsonProjection
+from moldau.streams.columnar.projections.projection_protocol import Columns, fewest_unusual
+from moldau.streams.columnar.projections.text_columns import from_text
 from moldau.streams.columnar.records import ValueSpans, load_kernels
-from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.value_readers import INT64, integer_range, is_json

@@ -20,7 +20,7 @@ from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
-from moldau.streams.columnar.projection_protocol import Projection
+from moldau.streams.columnar.projections.projection_protocol import Projection
 from moldau.streams.columnar.serde import to_json
 from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ValueDecoder

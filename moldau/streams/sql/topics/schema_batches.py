@@ -16,9 +16,9 @@ from moldau.serialization.schema_cache import CachedSchema
 from moldau.serialization.schemas.avro.types import AvroEnum, AvroRecord, AvroType, AvroUnion
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.columnar.projection_protocol import Columns, Projection
+from moldau.streams.columnar.projections.projection_protocol import Columns, Projection
+from moldau.streams.columnar.projections.schema_projection import SchemaProjection, binary_projection, written_type
 from moldau.streams.columnar.records import ValueSpans
-from moldau.streams.columnar.schema_projection import SchemaProjection, binary_projection, written_type
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.topics.column_projection import ColumnLimits, ColumnProjection, DeclaredRows, is_flat
 from moldau.streams.sql.topics.value_readers import ENCODED, folded

@@ -25,8 +25,8 @@ from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotSt
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams import App
-from moldau.streams.columnar.avro_projection import avro_as_json
 from moldau.streams.columnar.binary import binary, lines_of
+from moldau.streams.columnar.projections.avro_projection import avro_as_json
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.dsl.values.schema import value_type

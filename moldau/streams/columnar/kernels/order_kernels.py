@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from moldau.streams.columnar.decompression import Octets
-from moldau.streams.columnar.jit import byte_at, kernel, scanner, stack_numbers, word_at
+from moldau.streams.columnar.kernels.jit import byte_at, kernel, scanner, stack_numbers, word_at
 from moldau.streams.columnar.records import Numbers
 
 RUNS_MAX = 64

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.jit import scanner
+from moldau.streams.columnar.kernels.jit import scanner
 
 _STEPS_PER_ROW, _FIRST_STEPS = 4, 256
 

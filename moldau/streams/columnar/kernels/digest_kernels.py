@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from moldau.streams.columnar.decompression import Octets
-from moldau.streams.columnar.jit import copy_bytes, kernel, scanner, word_at
+from moldau.streams.columnar.kernels.jit import copy_bytes, kernel, scanner, word_at
 from moldau.streams.columnar.records import Numbers
 
 _BLOCK_BYTES = 128

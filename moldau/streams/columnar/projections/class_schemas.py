@@ -11,12 +11,17 @@ import msgspec
 
 from moldau.serialization.structs.connect_json import translator
 from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.columnar.projection import has_plain_decoding
-from moldau.streams.columnar.projection_protocol import Projection
+from moldau.streams.columnar.projections.projection import has_plain_decoding
+from moldau.streams.columnar.projections.projection_protocol import Projection
+from moldau.streams.columnar.projections.schema_projection import (
+    SchemaProjection,
+    binary_projection,
+    to_structs,
+    written_type,
+)
+from moldau.streams.columnar.projections.value_projection import projection_of
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.schema_projection import SchemaProjection, binary_projection, to_structs, written_type
 from moldau.streams.columnar.struct_mirror import StructMirror
-from moldau.streams.columnar.value_projection import projection_of
 from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 

@@ -16,11 +16,11 @@ from msgspec import inspect as mi
 
 from moldau.serialization.schemas.avro.types import AvroRecord, AvroType
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
-from moldau.streams.columnar.avro_plan import AvroPlan, Path, PathPlan
 from moldau.streams.columnar.binary import lines_of
 from moldau.streams.columnar.binary_cells import Cells, Unusual
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.projection_protocol import Columns, unusual_indexes
+from moldau.streams.columnar.projections.avro_plan import AvroPlan, Path, PathPlan
+from moldau.streams.columnar.projections.projection_protocol import Columns, unusual_indexes
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.dsl.values.field_types import FieldType
 

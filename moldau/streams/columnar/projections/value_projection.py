@@ -20,7 +20,7 @@ import msgspec
 
 from moldau.core.base.decoding import described
 from moldau.streams.columnar.model_hooks import read_external
-from moldau.streams.columnar.projection import (
+from moldau.streams.columnar.projections.projection import (
     MAX_FIELDS,
     PARSED_CLASSES,
     JsonProjection,
@@ -28,9 +28,9 @@ from moldau.streams.columnar.projection import (
     has_plain_decoding,
     needed_fields,
 )
-from moldau.streams.columnar.projection_protocol import Columns, fewest_unusual, inner_columns
+from moldau.streams.columnar.projections.projection_protocol import Columns, fewest_unusual, inner_columns
+from moldau.streams.columnar.projections.text_columns import from_text
 from moldau.streams.columnar.records import ValueSpans, load_kernels
-from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
 from moldau.streams.dsl.values.field_annotations import without_none

@@ -17,10 +17,10 @@ from moldau.serialization.schema_cache import CachedSchema
 from moldau.serialization.schemas.avro.types import AvroType
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.wire_format import prefix_size
-from moldau.streams.columnar.avro_projection import AvroProjection
 from moldau.streams.columnar.binary_cells import Unusual
 from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.columnar.projection_protocol import Columns, Projection, interleaved
+from moldau.streams.columnar.projections.avro_projection import AvroProjection
+from moldau.streams.columnar.projections.projection_protocol import Columns, Projection, interleaved
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.field_types import FieldType
 
@@ -109,7 +109,7 @@ def binary_projection(written: Any, struct: type, needed: Mapping[str, FieldType
     try:
         if isinstance(written, AvroType):
             return AvroProjection(written, reader, needed)
-        from moldau.streams.columnar.protobuf_projection import ProtobufProjection
+        from moldau.streams.columnar.projections.protobuf_projection import ProtobufProjection
 
         return ProtobufProjection(written, reader, needed)
     except Unusual:

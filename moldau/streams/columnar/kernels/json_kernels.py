@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from numba.cpython.unsafe.numbers import trailing_zeros
 
-from moldau.streams.columnar.jit import (
+from moldau.streams.columnar.kernels.jit import (
     BLOCK,
     byte_at,
     different_bytes,

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.kernels.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, scanner, word_at
 
 _VIEW_BYTES = 16
 _INLINE_BYTES = 12
@@ -117,7 +117,7 @@ def number_views(
     firsts: Any,
     numbers: Any,
 ) -> int:
-    """Group the rows that have equal values and equal numbers in `earlier`. The rest is as in `kernels.number_rows`."""
+    """Group the rows that have equal values and equal numbers in `earlier`. The rest is as in `number_rows`."""
     for row in range(len(sizes)):
         prefetch(view_bytes, _position(views, buffers, sizes, min(row + _AHEAD_VALUES, len(sizes) - 1)))
         begin, size = _compared_span(views, buffers, sizes, row)

@@ -18,16 +18,16 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated, item_field
 from moldau.serialization.schemas.protobuf.typed import WRAPPERS, has_python_class
 from moldau.serialization.structs import shapes
-from moldau.streams.columnar import protobuf_kernels
-from moldau.streams.columnar.avro_plan import is_plain
 from moldau.streams.columnar.binary import Flags
 from moldau.streams.columnar.binary_cells import Cells, Unusual
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.decompression import Octets
-from moldau.streams.columnar.projection_protocol import Columns, unusual_indexes
-from moldau.streams.columnar.protobuf_plan import DATE, DECIMAL, MAX_DEPTH, TIMESTAMP, Path, ProtobufPlan
+from moldau.streams.columnar.kernels import protobuf_kernels
+from moldau.streams.columnar.projections.avro_plan import is_plain
+from moldau.streams.columnar.projections.projection_protocol import Columns, unusual_indexes
+from moldau.streams.columnar.projections.protobuf_plan import DATE, DECIMAL, MAX_DEPTH, TIMESTAMP, Path, ProtobufPlan
+from moldau.streams.columnar.projections.text_columns import from_text
 from moldau.streams.columnar.records import Numbers, ValueSpans
-from moldau.streams.columnar.text_columns import from_text
 from moldau.streams.dsl.values.field_types import FieldType, field_type
 
 _INTEGERS: dict[int, type[np.integer[Any]]] = {

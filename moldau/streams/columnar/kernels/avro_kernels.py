@@ -10,8 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.avro_plan import MAX_DEPTH, AvroOp
-from moldau.streams.columnar.jit import byte_at, copy_bytes, scanner, stack_numbers, word_at
+from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, scanner, stack_numbers, word_at
+from moldau.streams.columnar.projections.avro_plan import MAX_DEPTH, AvroOp
 
 _HIGH_BITS = np.uint64(0x8080_8080_8080_8080)
 _UUID_LENGTH = 36

@@ -10,9 +10,9 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.avro_kernels import is_utf8, little_endian, twos_complement, varint
-from moldau.streams.columnar.jit import scanner, stack_numbers
-from moldau.streams.columnar.protobuf_plan import DELIMITED, FIXED32, FIXED64, MAX_DEPTH, VARINT, Check
+from moldau.streams.columnar.kernels.avro_kernels import is_utf8, little_endian, twos_complement, varint
+from moldau.streams.columnar.kernels.jit import scanner, stack_numbers
+from moldau.streams.columnar.projections.protobuf_plan import DELIMITED, FIXED32, FIXED64, MAX_DEPTH, VARINT, Check
 
 _STACK_SIZE = 3 * MAX_DEPTH
 _PREFIX_BYTES = 4  # Longer tags and lengths are left to the library, which has its own limits.

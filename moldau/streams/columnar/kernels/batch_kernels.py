@@ -11,7 +11,7 @@ import numpy as np
 
 from moldau.core.protocol.batch import APPEND_TIME, CODEC_MASK, CRC_FROM, HEADER_SIZE, LENGTH_FROM, MAGIC
 from moldau.core.protocol.compression import by_name
-from moldau.streams.columnar.jit import byte_at, copy_bytes, scanner, word_at
+from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, scanner, word_at
 
 VERIFIED_BYTES = 8192  # For larger batches, a call of the CRC library is faster, because it uses CPU instructions.
 

@@ -24,7 +24,7 @@ from moldau.serialization.schemas.avro.types import (
     AvroUnion,
 )
 from moldau.serialization.structs import shapes
-from moldau.streams.columnar.projection_protocol import inner_columns
+from moldau.streams.columnar.projections.projection_protocol import inner_columns
 
 Path = tuple[str, ...]
 

@@ -18,7 +18,7 @@ import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.computed_field import timestamp_fields
-from moldau.streams.columnar.projection_protocol import SEARCHED_RECORDS, Columns, unusual_indexes
+from moldau.streams.columnar.projections.projection_protocol import SEARCHED_RECORDS, Columns, unusual_indexes
 from moldau.streams.columnar.records import ValueSpans, arrow_column
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after

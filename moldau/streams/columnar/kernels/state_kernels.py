@@ -9,8 +9,8 @@ from llvmlite import ir  # type: ignore[import-untyped]
 from numba import types
 from numba.extending import intrinsic
 
-from moldau.streams.columnar.jit import byte_at, copy_bytes, prefetch, scanner, word_at
-from moldau.streams.columnar.span_kernels import are_equal
+from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.kernels.span_kernels import are_equal
 
 _LOW = (1 << 31) - 1
 _GROUP_KEYS = 64  # The cache misses of this many lookups overlap.

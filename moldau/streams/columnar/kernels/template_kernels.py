@@ -12,9 +12,9 @@ import numpy as np
 
 from moldau.serialization.changes.cell_rules import BOOL, DAY_US, DECIMAL, FLOAT, INSTANT, INT, NULL, TEXT, TIME, UUID
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
-from moldau.streams.columnar.jit import BLOCK, byte_at, copy_bytes, different_bytes, prefetch, scanner, word_at
-from moldau.streams.columnar.json_kernels import INTEGER, instant_at, number_at, plain_end, value_end
-from moldau.streams.columnar.span_kernels import HEX_TO_ZERO
+from moldau.streams.columnar.kernels.jit import BLOCK, byte_at, copy_bytes, different_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.kernels.json_kernels import INTEGER, instant_at, number_at, plain_end, value_end
+from moldau.streams.columnar.kernels.span_kernels import HEX_TO_ZERO
 
 _QUOTE, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'"-.09=ntfZ'
 _DIGITS_MAX, _AHEAD_BYTES = 18, 4096

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from moldau.core.protocol.batch import APPEND_TIME
-from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, rarely, scanner
+from moldau.streams.columnar.kernels.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, rarely, scanner
 
 _LINE = 10
 _AHEAD_BYTES, _AHEAD_PIECES = 4096, 16  # how early data is prefetched
