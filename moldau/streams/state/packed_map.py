@@ -305,6 +305,8 @@ class PackedMap:
             self.spill()
         table = self._table
         is_latest = table.are_latest(0, self._committed)
+        if self._disk is None:  # A deletion then hides nothing, and its key may hold data that was to be erased.
+            is_latest &= table.entries["value"][: self._committed] >= 0
         self._snapshots.add(frames := lambda: self._frames(table, np.flatnonzero(is_latest)))
         return frames, self._disk
 

@@ -120,6 +120,16 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     assert not list(tmp_path.glob("*.spill"))
 
 
+@pytest.mark.parametrize("packed", [False, True])
+def test_a_snapshot_has_no_deleted_key(packed):
+    store = KeyedStore(packed=packed)
+    for value in b"1", None:
+        store.put_many([b"kept", b"erased"], [b"1", value])
+        store.take_changes()
+        store.committed()
+    assert [key for frame in store.snapshot(0, "").frames() for key in frame["key"]] == [b"kkept"]
+
+
 def test_an_array_keeps_its_items_while_it_grows_and_shrinks():
     array = np.arange(10)
     for length in 1000, 600_001, 700_000, 3, 300_000, 2_621_440, 2_621_439, 2_700_000, 262_145:
