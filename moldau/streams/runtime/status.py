@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
+from inspect import isroutine
 
 from msgspec import structs
 
@@ -28,6 +29,7 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
+from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.drawing import graph
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
@@ -53,6 +55,7 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph, topics_of
+from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.operators.factory import ROW_BY_ROW
 from moldau.streams.runtime.cuts.barrier import NO_CUTS
 from moldau.streams.runtime.guarantee import consistency, long_steps
@@ -149,7 +152,7 @@ class ProgramStatus:
                 step,
                 watermark=times.get(number),
                 seconds=round(costs.seconds.get(number, 0.0), 6),
-                row_by_row=costs.row_by_row.get(number, step.row_by_row),
+                row_by_row=step.row_by_row or costs.row_by_row.get(number, ""),
             )
             for step, number in zip(self._described.steps, self._numbers, strict=True)
         ]
@@ -201,6 +204,12 @@ def _why_row_by_row(step: Step) -> str:
     """Return why a step never works on whole columns, or an empty string if it can."""
     if has_function(step.what) or calls_function(step):
         return "calls a Python function"
+    if isinstance(step.what, AsyncNode):
+        return "awaits a call for each record; its time omits the waiting"
+    if isinstance(step.what, SourceNode) and isroutine(step.what.timestamp):
+        return "calls a Python function for each timestamp"
+    if (group := grouping_of(step)) is not None and group.emits_each:
+        return "emits a result for each record"
     return "updates its state for each row" if type(step.what) in ROW_BY_ROW else ""
 
 

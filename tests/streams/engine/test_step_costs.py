@@ -86,3 +86,15 @@ def test_compilation_is_charged_to_no_step(monkeypatch):
     before = kernel_loading.WORK_CLOCK.now_s()
     jit.njit(lambda: 1)()
     assert kernel_loading.WORK_CLOCK.now_s() - before < next(ticks) / 4
+
+
+def test_timestamp_functions_async_calls_and_results_per_record_are_marked():
+    async def fetched(row):
+        return row
+
+    app = App("test")
+    rows = app.stream("in", timestamp=lambda row: row["time"])
+    rows.map(fetched, value=dict, name="fetch").to("out")
+    rows.group_by("name").aggregate("counts", emit="record", n=count())
+    marks = [step.row_by_row.split()[0] for step in described(app.plan()).steps if step.row_by_row]
+    assert sorted(marks) == ["awaits", "calls", "emits"]
