@@ -35,8 +35,9 @@ def resized(array: npt.NDArray[Any], length: int) -> npt.NDArray[Any]:
 def _moved(array: npt.NDArray[Any], capacity: int) -> mmap.mmap:
     """Move an array to a new mapping. Free the old memory on the way, so that the array never exists twice."""
     mapping = mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE)
-    with suppress(AttributeError, OSError):  # The system may lack huge pages.
-        mapping.madvise(mmap.MADV_HUGEPAGE)
+    if advice := getattr(mmap, "MADV_HUGEPAGE", None):
+        with suppress(OSError):  # The kernel may lack huge pages.
+            mapping.madvise(advice)
     old: Any = array.base
     for start in range(0, array.nbytes, _HUGE_PAGE):
         mapping.write(array.view(np.uint8)[start : start + _HUGE_PAGE].data)
