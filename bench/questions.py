@@ -16,7 +16,8 @@ class Question(NamedTuple):
 
     `figures` is a regular expression for the end of a figure's name. If it matches several figures of the row, all have
     to meet the target, and the page shows the worst. `target` bounds the ratio to the peer, and `limit` Moldau's value.
-    With `suffixes`, the question covers several rows, whose names begin with `row`.
+    With `suffixes`, the question covers several rows, whose names begin with `row`. `further` has parts of the
+    question that have other targets; their texts are not shown.
     """
 
     text: str
@@ -26,13 +27,21 @@ class Question(NamedTuple):
     limit: float | None = None
     in_readme: bool = False
     suffixes: tuple[str, ...] = ("",)
+    further: tuple[Question, ...] = ()
 
     @property
     def rows(self) -> list[str]:
-        return [self.row + suffix for suffix in self.suffixes]
+        return [self.row + suffix for suffix in self.suffixes] + [row for part in self.further for row in part.rows]
 
     def is_answered_by(self, row: str, figure_name: str) -> bool:
-        return row in self.rows and re.search(f"({self.figures})$", figure_name) is not None
+        return self.part_for(row, figure_name) is not None
+
+    def part_for(self, row: str, figure_name: str) -> Question | None:
+        """Return the part of the question that a figure answers, or None."""
+        for part in self, *self.further:
+            if row in (part.row + suffix for suffix in part.suffixes) and re.search(f"({part.figures})$", figure_name):
+                return part
+        return None
 
 
 _SMALL_CASES = ("-1-page-cache", "-100-page-cache", "-100-page-cache-v7")
@@ -44,8 +53,13 @@ QUESTIONS = (
     Question("Single records, 10 connections", "small-10-page-cache", "rate", 1.5, in_readme=True),
     Question("Single records, 1 or 100 connections", "small", "rate", 1.5, suffixes=_SMALL_CASES),
     Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
-    Question("Bulk produce, CPU per GB", "bulk-produce-1024-page-cache", "CPU per GB", 0.6),
-    Question("Bulk produce over TLS, CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),
+    Question(
+        "Bulk produce, also over TLS, CPU per GB",
+        "bulk-produce-1024-page-cache",
+        "CPU per GB",
+        0.6,
+        further=(Question("over TLS", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),),
+    ),
     Question("Bulk consume in Python, CPU per GB", "bulk-consume-python", "CPU per GB", 1.1),
     Question("A tenant's Fetch", "tenant-fetch", "rate", 0.9),
     Question("A tenant's p99 while another floods", "tenant-flood", "over its quiet p99", limit=5.0),
@@ -55,12 +69,24 @@ QUESTIONS = (
     Question("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second", 4.0, in_readme=True),
     Question("PostgreSQL capture", "capture-postgresql", "rate", 2.0, in_readme=True),
     Question("SQL sink", "connect-sql", "rate", 0.85),
-    Question("Copying captured changes, per core", "connect-changes", "rate per CPU second", 3.0),
+    Question(
+        "Copying captured changes, per core",
+        "connect-changes",
+        "rate per CPU second",
+        3.0,
+        further=(Question("Debezium's events", "connect-debezium", "rate per CPU second", 2.5),),
+    ),
     Question("A program's run for one record", "streams-start", "Python|SQL", 3.0),
     Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
     Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
-    Question("Live results, median delay", "live-pathway", "p50", 1.5, suffixes=_LIVE_CASES),
-    Question("Live results, p99 delay and CPU", "live-pathway", "p99|CPU", 2.0, suffixes=_LIVE_CASES),
+    Question(
+        "Live results, delay and CPU",
+        "live-pathway",
+        "p50",
+        1.5,
+        suffixes=_LIVE_CASES,
+        further=(Question("p99 and CPU", "live-pathway", "p99|CPU", 2.0, suffixes=_LIVE_CASES),),
+    ),
     Question("Live count, delay and CPU", "live-kafka-streams", "p50|CPU", 1.0),
     Question("Live join with two processes", "live-two-processes", "p50", 4.0),
     Question("PostgreSQL commit to view", "live-capture", "p50", 2.5),
@@ -70,6 +96,15 @@ QUESTIONS = (
     Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
     Question("A Python function with state", "streams-process", "bids", 5.0, in_readme=True),
     Question("A view over captured tables", "views-orders", "snapshot|changes", 2.0, in_readme=True),
+    Question(
+        "Wider, ranking and larger views",
+        "views",
+        "snapshot|changes",
+        1.5,
+        suffixes=("-wide", "-top-n", "-min-max-distinct"),
+        further=(Question("memory", "views-million-orders", "peak memory", 1.0),),
+    ),
+    Question("The worst shape of input", "streams-shapes", "worst shape against its target", 1.0),
     Question("A dashboard's query", "sql-dashboard", "median", 2.0),
     Question("Appending events, 1 writer", "events-append-1", "1 client", 1.3, in_readme=True),
     Question("Appending events, 32 writers", "events-append-32", "32 clients", 5.0, in_readme=True),
@@ -81,6 +116,6 @@ MAIN_ROWS = frozenset(row for question in QUESTIONS for row in question.rows)
 def empty_rounds(row: str, figure: Figure) -> Rounds:
     """Return an object that collects a figure's values. It has a target if the figure answers a question."""
     for question in QUESTIONS:
-        if question.is_answered_by(row, figure.name):
-            return Rounds(figure, row=row, target=question.target, limit=question.limit)
+        if part := question.part_for(row, figure.name):
+            return Rounds(figure, row=row, target=part.target, limit=part.limit)
     return Rounds(figure, row=row)

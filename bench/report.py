@@ -31,12 +31,18 @@ def advantage(result: Result) -> float:
     return ratio if result["better"] == "higher" else 1 / ratio
 
 
+def margin(result: Result) -> float:
+    """Return how many times better a figure is than its target."""
+    bound = float(result["target"] or result["limit"])
+    return advantage(result) / bound if result["better"] == "higher" else advantage(result) * bound
+
+
 def answers(results: Sequence[Result]) -> Answers:
     """Return the worst figure for each question. A question without a stored figure is left out."""
     worst = {}
     for question in QUESTIONS:
         if figures := [result for result in results if question.is_answered_by(result["row"], result["name"])]:
-            worst[question] = min(figures, key=advantage)
+            worst[question] = min(figures, key=margin)
     return worst
 
 

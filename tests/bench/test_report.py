@@ -38,6 +38,15 @@ def test_the_page_shows_the_worst_figure_of_each_question():
     assert "| 8.00 (0%) | ≥ 7 |" in text
 
 
+def test_the_parts_of_a_question_are_judged_by_their_own_targets():
+    def live(name, moldau):
+        rounds = questions.empty_rounds("live-pathway-join-12", Figure(f"SQL {name}", "ms", "synced"))
+        return replace(rounds, moldau=[moldau], peer=[1]).as_result()
+
+    (worst,) = report.answers([live("p99", 1.9), live("p50", 1.6)]).values()
+    assert (worst["name"], worst["met"]) == ("SQL p50", False)
+
+
 def test_at_most_35_questions_each_have_a_row_that_measures_them():
     figures = [(row.name, figure.name) for rows in rows_by_start().values() for row in rows for figure in row.figures]
     assert len(set(questions.QUESTIONS)) == len(questions.QUESTIONS) <= 35
