@@ -83,6 +83,7 @@ class CleanedBatch(NamedTuple):
     max_timestamp: int
     kept: int  # the number of records that remain
     read: int
+    tombstones: int = 0  # among the records that remain
 
 
 def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> bytes:
@@ -163,7 +164,7 @@ def clean_batch(
         return CleanedBatch(empty_batch(header) if keep_header else b"", header[MAX_TIMESTAMP], 0, count)
     sets_horizon = horizon is None and (marker_unused or retained.tombstones > 0)
     if retained.kept == count and not sets_horizon:
-        return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
+        return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count, retained.tombstones)
     new_horizon = min(rules.now_ms + rules.delete_retention_ms, LONG_MAX) if sets_horizon else None
     return _rebuilt(header, retained, new_horizon)
 
@@ -244,7 +245,7 @@ def _keep(content: bytes, records: RecordSpans, gone: list[int], pieces: list[by
 
 def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -> CleanedBatch:
     """Build the batch from the retained records. `horizon` is a new delete horizon, if any."""
-    content, kept, _ = left
+    content, kept, tombstones = left
     _, _, _, _, _, attributes, _, base_timestamp, max_timestamp, _, _, _, read = header
     if horizon is not None:
         content, max_timestamp = _with_base(content, header, horizon)
@@ -255,7 +256,7 @@ def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -
     codec = attributes & CODEC_MASK
     packed = BY_NUMBER[codec].compress(content) if codec else content
     batch = _build_batch(header, packed, attributes, base_timestamp, max_timestamp, kept)
-    return CleanedBatch(batch, max_timestamp, kept, read)
+    return CleanedBatch(batch, max_timestamp, kept, read, tombstones)
 
 
 def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:

@@ -61,6 +61,7 @@ class RoundDone:
     bytes_before: int
     bytes_after: int
     map_used: float  # utilization of the offset map
+    tombstones_kept: int = 0
 
 
 @dataclass(frozen=True, slots=True)

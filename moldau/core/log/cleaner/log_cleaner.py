@@ -30,6 +30,7 @@ from moldau.core.log.cleaner.log_selection import DirtyRange, LogToClean, dirtie
 from moldau.core.log.cleaner.overdue_rolls import OverdueRolls
 from moldau.core.log.cleaner.removal_schedule import RemovalSchedule, prepare_removal, removal_job
 from moldau.core.log.cleaner.segment_groups import SourceSegment
+from moldau.core.log.cleaner.tombstone_schedule import TombstoneSchedule
 from moldau.core.log.file_fencing import FilesGone
 from moldau.core.log.file_names import CLEANED_SUFFIX, CLEANER_OFFSETS_FILE, METADATA_TOPIC, REMOVAL_OFFSETS_FILE
 from moldau.core.log.log_dirs.log_directory import LogDirectory
@@ -125,6 +126,7 @@ class LogCleaner:
         self._backoffs: dict[PartitionLog, _Backoff] = {}
         self._removals = RemovalSchedule()
         self._overdue = OverdueRolls()
+        self._tombstones = TombstoneSchedule()
         self._removed_last = False  # whether the last round removed deleted streams
         self._round: _ActiveRound | None = None
         self._due_ms = 0
@@ -211,15 +213,22 @@ class LogCleaner:
     def _candidates(self, now_ms: int) -> list[LogToClean]:
         """Return the compacted logs that are not in backoff, with their dirty ranges."""
         wall_ms = self._clock.wall_ms()
+        self._tombstones.forget_deleted_logs()
         candidates: list[LogToClean] = []
         compacted = self._available(now_ms, lambda log: len(log.segments) > 1 and log.config.compacted)
         for directory, log, cleaned_to in compacted:
             try:
-                candidates.append(LogToClean(directory, log, dirty_range(log, cleaned_to, wall_ms)))
+                candidates.append(LogToClean(directory, log, self._dirty_range(log, cleaned_to, wall_ms)))
             except OSError as error:
                 logger.warning("%s: cannot compute its dirty ratio: %s", log.directory, error)
         self.stats.dirtiest = max((candidate.dirt.ratio for candidate in candidates), default=0.0)
         return candidates
+
+    def _dirty_range(self, log: PartitionLog, cleaned_to: int, wall_ms: int) -> DirtyRange:
+        """Return a log's dirty range. If tombstones are due, it includes a clean offset, so that it is not empty."""
+        if cleaned_to > log.start_offset and self._tombstones.is_due(log, wall_ms):
+            return dirty_range(log, cleaned_to - 1, wall_ms)._replace(overdue=True)
+        return dirty_range(log, cleaned_to, wall_ms)
 
     def _available(
         self, now_ms: int, wanted: Callable[[PartitionLog], bool]
@@ -349,6 +358,7 @@ class LogCleaner:
             name = REMOVAL_OFFSETS_FILE if job.index_runs else CLEANER_OFFSETS_FILE
             self._marks[running.directory][log] = _CleanOffset(done.end_offset, log.fencing.generation, name)
             self._save(running.directory, name)
+            self._tombstones.cleaned(log, job.now_ms, has_tombstones=done.tombstones_kept > 0)
             logger.info(
                 "%s: %s up to offset %d in %d ms: %d of %d records, %d of %d bytes retained",
                 log.directory,

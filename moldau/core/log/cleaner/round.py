@@ -60,6 +60,7 @@ class CleanerRound:
         self._aborted: list[AbortedTransaction] = []
         self._may_have_aborts = False
         self._read = self._kept = self._before = self._after = 0
+        self._tombstones = 0
 
     def run(self) -> Iterator[CleanerReport]:
         """Compact the log. Yield a report for each group of segments once it is synced, and a final report."""
@@ -96,6 +97,7 @@ class CleanerRound:
             bytes_before=self._before,
             bytes_after=self._after,
             map_used=map_used,
+            tombstones_kept=self._tombstones,
         )
 
     def _aborted_transactions(self, segments: list[SourceSegment]) -> list[AbortedTransaction]:
@@ -195,6 +197,7 @@ class CleanerRound:
                     cleaned = clean(batch, header)
                     self._read += cleaned.read
                     self._kept += cleaned.kept
+                    self._tombstones += cleaned.tombstones
                     if cleaned.content is not batch and cleaned.content != batch:
                         changed = True
                     if cleaned.content:
