@@ -8,7 +8,12 @@ from __future__ import annotations
 import weakref
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from importlib import import_module
 from itertools import accumulate
+from types import ModuleType
+from typing import Any
 
 import cramjam
 import numpy as np
@@ -29,6 +34,9 @@ _LZ4_STARTS = {bytes.fromhex("04224d186040"): 0, bytes.fromhex("04224d187040"): 
 _FIRST_BLOCK = 7
 _BLOCK_BYTES = 1 << 16
 _STORED = 1 << 31  # This bit in a block's size field marks the block as uncompressed.
+_ZSTD = by_name("zstd").number
+# A zstd block of four bytes expands to at most 128 KiB, so a frame of this size needs no limit for its output.
+_SMALL_ZSTD_BYTES = MAX_DECOMPRESSED >> 15
 _USUAL_RATIO = 3
 _SMALL_BYTES = 1 << 15  # Uncompressed batches below this size are joined in one call.
 _REUSED_BYTES = range(1 << 20, 40 << 20)
@@ -58,12 +66,22 @@ def _are_small_and_plain(batches: Batches) -> bool:
     return all(batch.length < _SMALL_BYTES and not batch.attributes & CODEC_MASK for batch in batches)
 
 
+@cache
+def _zstandard() -> ModuleType | None:
+    """Return the optional package `zstandard`. Cramjam's new context for each frame costs more than a small frame."""
+    try:
+        return import_module("zstandard")
+    except ImportError:
+        return None
+
+
 class _Output:
     """A growing buffer for decompressed records."""
 
     def __init__(self, capacity: int) -> None:
         """Create a buffer for decompressed records, reusing a released array if possible."""
         self.size = 0
+        self._zstd: Any = None  # the decompression context, once it is needed
         try:
             self._array = _unused.pop()
         except IndexError:
@@ -94,14 +112,36 @@ class _Output:
         while done < len(table):
             attributes, begin, size = table.rows[done, ATTRIBUTES:].tolist()
             codec = attributes & CODEC_MASK
+            count = 0
             if codec in kernels.CODECS:
                 count, self.size = kernels.unpack(table.data, table.rows[done:], self._array, self.size, ends[done:])
-                done += count
-                if count:
-                    continue
-            ends[done] = self._append_records(codec, table.data.data[begin : begin + size])
-            done += 1
+            elif codec == _ZSTD and size <= _SMALL_ZSTD_BYTES:
+                count = self._append_small_zstd(table.data.data, table.rows[done:], ends[done:])
+            if not count:
+                ends[done] = self._append_records(codec, table.data.data[begin : begin + size])
+            done += count or 1
         return ends
+
+    def _append_small_zstd(self, data: memoryview, rows: npt.NDArray[np.int64], ends: npt.NDArray[np.int64]) -> int:
+        """Append batches while each is one small, valid zstd frame. Fill in their `ends`, and return their number."""
+        if (zstandard := _zstandard()) is None:
+            return 0
+        self._zstd = self._zstd or zstandard.ZstdDecompressor()
+        bodies = bytearray()
+        new_ends = []
+        with suppress(zstandard.ZstdError):  # The general codec then reports the damage.
+            for attributes, begin, size in zip(*(column.data for column in rows.T[ATTRIBUTES:]), strict=True):
+                if attributes & CODEC_MASK != _ZSTD or size > _SMALL_ZSTD_BYTES or len(bodies) > _BLOCK_BYTES:
+                    break
+                frame = self._zstd.decompressobj(_SMALL_BYTES)
+                body = frame.decompress(data[begin : begin + size])
+                if not frame.eof or frame.unused_data:
+                    break
+                bodies += body
+                new_ends.append(self.size + len(bodies))
+        self.append(memoryview(bodies))
+        ends[: len(new_ends)] = new_ends
+        return len(new_ends)
 
     def _append_records(self, codec: int, packed: memoryview) -> int:
         """Append the records of one batch, and return their end."""

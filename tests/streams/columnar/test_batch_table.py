@@ -3,11 +3,21 @@
 from random import Random
 
 import pytest
+import zstandard
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.client.consumer.fetched_batches import concatenated, listed_batches, without_markers
 from moldau.core.base.errors import CorruptData
-from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER_SIZE, Record, build_batch, with_checksum
+from moldau.core.protocol.batch import (
+    APPEND_TIME,
+    CRC_FROM,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    Record,
+    build_batch,
+    with_checksum,
+)
+from moldau.core.protocol.compression import MAX_DECOMPRESSED
 from moldau.streams.columnar import batch_table, decompression
 from moldau.streams.columnar.batch_table import BatchTable, indexed_batches, running_counts, total_size
 from moldau.streams.columnar.decompression import decompressed
@@ -76,20 +86,37 @@ def test_damage_is_reported_as_for_a_list(seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_damaged_lz4_data_is_unpacked_as_by_the_library(seed):
+@pytest.mark.parametrize("codec", ["lz4", "zstd"])
+def test_damaged_data_is_unpacked_as_by_the_general_codec(codec, seed):
     dice = Random(seed)
 
     def unpacked(batches):
         return decompressed([batches])[0].tobytes()
 
     for _ in range(300):
-        batch = random_batch(dice, 0, ["lz4"])
+        batch = random_batch(dice, 0, [codec])
         batch[dice.randrange(HEADER_SIZE, len(batch))] ^= 1 << dice.randrange(8)
         data = bytearray(with_checksum(bytes(batch[:HEADER_SIZE]), bytes(batch[HEADER_SIZE:])))
         assert outcome(unpacked, indexed_batches(data)) == outcome(unpacked, listed_batches(data))
 
 
-@pytest.mark.parametrize("codec", ["none", "lz4"])
+def test_unusual_zstd_frames_are_unpacked_as_by_the_general_codec():
+    batch = build_batch([Record(0, 0, None, b"value" * 20)], compression="zstd")
+    frame = batch[HEADER_SIZE:]
+    without_size = zstandard.ZstdCompressor(write_content_size=False).compress
+    too_large = without_size(bytes(MAX_DECOMPRESSED + 1))
+
+    def unpacked(batches):
+        data, ends = decompressed([batches])
+        return data.tobytes(), ends.tolist()
+
+    for body in b"", frame[:-1], frame + b"x", frame * 2, without_size(bytes(1 << 20)), too_large:
+        length = (HEADER_SIZE - LENGTH_FROM + len(body)).to_bytes(4)
+        data = bytearray(batch + with_checksum(batch[:8] + length + batch[LENGTH_FROM:HEADER_SIZE], body) + batch)
+        assert outcome(unpacked, indexed_batches(data)) == outcome(unpacked, listed_batches(data))
+
+
+@pytest.mark.parametrize("codec", ["none", "lz4", "zstd"])
 def test_small_batches_need_no_call_each(codec, monkeypatch):
     monkeypatch.delattr(decompression._Output, "_append_records")
     table = indexed_batches(bytearray(build_batch([Record(0, 0, None, b"value" * 20)], compression=codec) * 9))
