@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 LOG_SUFFIX = ".log"
 INDEX_SUFFIX = ".index"
@@ -126,6 +127,7 @@ def parse_damaged_directory(name: str) -> tuple[bytes, int] | None:
     return None if match is None else (bytes.fromhex(match[2]), int(match[1]))
 
 
+@lru_cache(maxsize=16)  # the first segments of all logs then share their names in memory
 def segment_file(base_offset: int, suffix: str) -> str:
     """Return the name of a segment's file: the base offset in twenty digits, and the suffix."""
     return f"{base_offset:020d}{suffix}"

@@ -66,6 +66,7 @@ _ONE_BATCH = 2  # buffers per batch: the rewritten head and the rest
 BUFFER_CHECK_BYTES = MIB
 
 _DEFAULT_CONFIG = LogConfig()
+_NO_MARK = (NO_TIMESTAMP, 0)
 _unpack_header = HEADER.unpack_from
 _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
@@ -257,7 +258,7 @@ class PartitionLog(LogReader):
         self._buffered: list[Buffer] = []
         self._parts: list[SegmentWrite] = []
         self._buffered_start = 0
-        self._mark = (NO_TIMESTAMP, 0)
+        self._mark = _NO_MARK
         self._position: int = 0
         self._epoch: int = -1
         self._last_allowed: int = INT_MAX

@@ -266,11 +266,13 @@ def batch_row(position: int, batch: RecordBatch, intact: bool) -> dict[str, Any]
 
 def index_entries(path: str) -> list[dict[str, Any]]:
     """Return the entries of an .index or .timeindex file. Raise CorruptData if it is malformed."""
-    parsed = parse_segment_file(os.path.basename(path))
+    directory, name = os.path.split(path)
+    parsed = parse_segment_file(name)
     base = parsed[0] if parsed is not None else 0
     files = OsFiles()
     time_index = path.endswith(TIME_INDEX_SUFFIX)
-    index: SparseIndex = TimeIndex(files, path, base) if time_index else OffsetIndex(files, path, base)
+    index_type = TimeIndex if time_index else OffsetIndex
+    index = index_type(files, directory or os.curdir, name, base)
     if not index.load():
         raise CorruptData(f"{path} is not a valid index")
     names = ("timestamp", "offset") if time_index else ("offset", "position")
@@ -322,8 +324,12 @@ def _check_segment(
         repair_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
         report.problems.append(FileProblem(path, what, repair_by))
         report.cut = (base, scan.position)
-    _check_index(report, OffsetIndex(files, _file(report.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
-    _check_index(report, TimeIndex(files, _file(report.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
+    _check_index(
+        report, OffsetIndex(files, report.path, segment_file(base, INDEX_SUFFIX), base), positions, may_miss=last
+    )
+    _check_index(
+        report, TimeIndex(files, report.path, segment_file(base, TIME_INDEX_SUFFIX), base), newest, may_miss=last
+    )
     return scan.next_offset
 
 
@@ -354,8 +360,8 @@ def _check_index(report: PartitionReport, index: SparseIndex, known: dict[int, i
 
 def _rebuild_indexes(path: str, base: int, files: Files) -> None:
     """Rewrite a segment's offset index and time index from its batches."""
-    offsets = OffsetIndex(files, _file(path, base, INDEX_SUFFIX), base)
-    times = TimeIndex(files, _file(path, base, TIME_INDEX_SUFFIX), base)
+    offsets = OffsetIndex(files, path, segment_file(base, INDEX_SUFFIX), base)
+    times = TimeIndex(files, path, segment_file(base, TIME_INDEX_SUFFIX), base)
     indexed, largest, at = 0, -1, base
     with reading(files, _file(path, base)) as handle:
         for position, _, header in BatchScan(files, handle, 0, files.size(handle), check=False):

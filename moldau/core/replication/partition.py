@@ -95,7 +95,7 @@ class Partition(LocalReplica):
         self.guarded = internal  # whether clients' writes may have to be rejected
         self._written_waits: list[Wait] = []
         self._committed_waits = _NO_WAITS
-        self._deleted_waits: list[Wait] = []
+        self._deleted_waits: tuple[Wait, ...] = ()  # a tuple, because an empty list would cost memory
         self.follower_waiters: dict[FetchWaiter, None] = {}
         self.failures = NO_FAILURES  # rejected or lost batches, by error code
         # The metrics subtract these counts, so that they show only what this leader has appended.
@@ -263,14 +263,14 @@ class Partition(LocalReplica):
 
     def wait_deleted(self, offset: int, who: OffsetWaiter) -> None:
         """Notify `who` once no live replica has records below `offset`."""
-        self._deleted_waits.append((offset, who, None))
+        self._deleted_waits += ((offset, who, None),)
         self._settle_deletions()
 
     def _settle_deletions(self) -> None:
         """Complete the DeleteRecords requests whose offset all live replicas have reached."""
         low_watermark = self.low_watermark
-        waits, self._deleted_waits = self._deleted_waits, []
-        self._deleted_waits += [wait for wait in waits if wait[0] > low_watermark]
+        waits = self._deleted_waits
+        self._deleted_waits = tuple(wait for wait in waits if wait[0] > low_watermark)
         self._settle([wait for wait in waits if wait[0] <= low_watermark], ErrorCode.NONE)
 
     # -- appending
@@ -430,7 +430,7 @@ class Partition(LocalReplica):
         if late:
             self._written_waits = [wait for wait in self._written_waits if wait[1].deadline_ms > now_ms]
             self._committed_waits = deque(wait for wait in self._committed_waits if wait[1].deadline_ms > now_ms)
-            self._deleted_waits = [wait for wait in self._deleted_waits if wait[1].deadline_ms > now_ms]
+            self._deleted_waits = tuple(wait for wait in self._deleted_waits if wait[1].deadline_ms > now_ms)
             self._settle(late, ErrorCode.REQUEST_TIMED_OUT)
 
     def close(self, code: ErrorCode) -> None:
@@ -440,7 +440,8 @@ class Partition(LocalReplica):
         if self.gate is not None:
             self.gate.close(code)
         waits = [*self._written_waits, *self._committed_waits, *self._deleted_waits]
-        self._written_waits, self._deleted_waits = [], []
+        self._written_waits = []
+        self._deleted_waits = ()
         self._committed_waits = deque()
         self._settle(waits, code)
         self.notify_fetchers()

@@ -56,6 +56,7 @@ _NO_BATCH: BatchMetadata = (0, 0, -1, -1)
 _OUT_OF_ORDER = Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 _IN_TRANSACTION = Refusal(ErrorCode.INVALID_TXN_STATE)
 _NOTHING: Mapping[int, int] = {}
+_NO_SEQUENCES: Mapping[int, tuple[int, int, int]] = {}
 _OLD_EPOCH = Refusal(ErrorCode.INVALID_PRODUCER_EPOCH)
 _OLD_COORDINATOR = Refusal(ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
@@ -125,7 +126,7 @@ class ProducerStateManager:
         self._leader_epoch = -1  # the previous leader epoch, so that `enter_epoch` can detect a jump
         self.undo: list[ProducerUndo] = []
         # The sequences that the last rollback undid, by producer id: (epoch, first sequence, end sequence).
-        self.rolled_back: dict[int, tuple[int, int, int]] = {}
+        self.rolled_back = _NO_SEQUENCES
         self.transactions: dict[int, ProducerTxnState] = {}  # by producer id
         # The unstable transactions by first offset, oldest first. The value is the offset after the marker, or OPEN.
         self.unstable: dict[int, int] = {}
@@ -296,7 +297,8 @@ class ProducerStateManager:
     def roll_back(self, undo: list[ProducerUndo]) -> None:
         """Undo the batches of a failed write."""
         states = self._states
-        taken_back = self.rolled_back = {}
+        taken_back: dict[int, tuple[int, int, int]] = {}
+        self.rolled_back = taken_back
         for producer_id, old, transaction in reversed(undo):
             state = states.get(producer_id)
             if state is not None and state is not old and state[1][-1][0] >= 0:  # skip entries without a new sequence

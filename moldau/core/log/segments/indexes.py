@@ -25,21 +25,35 @@ IndexEntry = tuple[int, int]
 # Ranges up to this size are read at once; larger ones are narrowed by binary search.
 _READ_WHOLE = 4096
 
+# Shared by all indexes that nothing was appended to. It stays empty.
+_NO_ENTRIES: list[IndexEntry] = []
+
 
 class SparseIndex(ABC):
     """An index file whose entries are pairs of ascending numbers. New entries stay in memory until flushed."""
 
     layout: ClassVar[struct.Struct]
 
-    __slots__ = ("_base", "_files", "_tail", "flushed", "last", "path")
+    __slots__ = ("_base", "_directory", "_files", "_name", "_tail", "flushed", "last")
 
-    def __init__(self, files: Files, path: str, base_offset: int) -> None:
+    def __init__(self, files: Files, directory: str, name: str, base_offset: int) -> None:
         self._files = files
         self._base = base_offset
-        self._tail: list[IndexEntry] = []
-        self.path = path
+        self._tail = _NO_ENTRIES
+        self._directory = directory
+        self._name = name
         self.flushed = 0  # entries in the file
         self.last: IndexEntry | None = None
+
+    @property
+    def path(self) -> str:
+        """The file's path. It is not stored, because it would be the largest part of an idle index."""
+        return f"{self._directory}/{self._name}"
+
+    def relocate(self, directory: str, name: str) -> None:
+        """Point the index at its file, after the file was moved or renamed."""
+        self._directory = directory
+        self._name = name
 
     def __len__(self) -> int:
         return self.flushed + len(self._tail)
@@ -146,6 +160,8 @@ class SparseIndex(ABC):
         """Convert a stored entry to an entry with an absolute offset."""
 
     def _append(self, entry: IndexEntry) -> None:
+        if self._tail is _NO_ENTRIES:
+            self._tail = []
         self._tail.append(entry)
         self.last = entry
 

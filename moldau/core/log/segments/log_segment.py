@@ -123,15 +123,18 @@ class LogSegment:
         self.durable = False  # whether the file's directory entry has been synced
         self.file: OpenFile | None = None
         self.preallocation: Preallocation | None = None  # if set, all appends go through it
-        self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
-        self.times = TimeIndex(files, self.path(TIME_INDEX_SUFFIX), base_offset)
+        self.offsets = OffsetIndex(files, directory, self._name(INDEX_SUFFIX), base_offset)
+        self.times = TimeIndex(files, directory, self._name(TIME_INDEX_SUFFIX), base_offset)
         self.aborted = TransactionIndex(files, self.offsets)
         self.max_timestamp = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
         self.first_timestamp = NO_TIMESTAMP
 
     def path(self, suffix: str = LOG_SUFFIX) -> str:
-        return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
+        return f"{self.directory}/{self._name(suffix)}"
+
+    def _name(self, suffix: str) -> str:
+        return segment_file(self.base_offset, suffix + self.suffix)
 
     def rename(self, suffix: str, files: Files) -> None:
         """Replace the extra suffix of the segment's files with `suffix`, such as `.swap`. May raise OSError.
@@ -143,14 +146,18 @@ class LogSegment:
             if files.exists(path):
                 files.rename(path, path.removesuffix(self.suffix) + suffix)
         self.suffix = suffix
-        self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
+        self._relocate_indexes()
 
     def relocate(self, directory: str) -> None:
         """Point the segment at its synced copy in `directory`. An empty segment may have no file there yet."""
         self.close()
         self.directory = directory
-        self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
+        self._relocate_indexes()
         self.durable = self.size > 0
+
+    def _relocate_indexes(self) -> None:
+        self.offsets.relocate(self.directory, self._name(INDEX_SUFFIX))
+        self.times.relocate(self.directory, self._name(TIME_INDEX_SUFFIX))
 
     def measure(self) -> None:
         """Load the size, indexes and largest timestamp from the files of a complete segment. May raise OSError."""

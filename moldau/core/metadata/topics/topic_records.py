@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
@@ -136,9 +137,9 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
         record.leader,
         record.leader_epoch,
         record.partition_epoch,
-        tuple(record.replicas),
-        tuple(record.isr),
-        tuple(directories),
+        _shared(tuple(record.replicas)),
+        _shared(tuple(record.isr)),
+        _shared(tuple(directories)),
         tuple(record.adding_replicas),
         tuple(record.removing_replicas),
         tuple(record.eligible_leader_replicas or ()),
@@ -147,6 +148,12 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
         tuple(record.original_replicas),
         _last_move(record.move[0]) if record.move else None,
     )
+
+
+@lru_cache(maxsize=256)
+def _shared(assignment: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return an equal tuple that is already in use, if there is one. Many partitions have the same replicas."""
+    return assignment
 
 
 def _last_move(move: MoveDetails) -> LastMove:

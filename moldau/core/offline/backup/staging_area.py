@@ -141,7 +141,8 @@ class StagingArea:
         if suffix not in _INDEXES:
             return  # keep a transaction index whole; recovery drops its newer entries
         kind, field = _INDEXES[suffix]
-        index = kind(self._files, self.pieces[-1].path, base)
+        folder, file_name = os.path.split(self.pieces[-1].path)
+        index = kind(self._files, folder, file_name, base)
         if index.load():
             size = index.count_while(end, field) * index.layout.size
             self.pieces[-1] = self.pieces[-1]._replace(size=size)

@@ -48,7 +48,7 @@ def test_the_files_survive_a_power_loss_and_fit_each_other() -> None:
     assert content == b"".join(batches)
     assert segment.size == len(content)
 
-    offsets = OffsetIndex(files, f"{NAME}.index{CLEANED_SUFFIX}", BASE)
+    offsets = OffsetIndex(files, DIRECTORY, f"{BASE:020d}.index{CLEANED_SUFFIX}", BASE)
     assert offsets.load()
     assert len(offsets) > 3
     for last_offset, position in offsets.entries():
@@ -56,7 +56,7 @@ def test_the_files_survive_a_power_loss_and_fit_each_other() -> None:
     positions = [0, *(position for _, position in offsets.entries())]
     assert all(later - earlier > 250 for earlier, later in pairwise(positions))
 
-    times = TimeIndex(files, f"{NAME}.timeindex{CLEANED_SUFFIX}", BASE)
+    times = TimeIndex(files, DIRECTORY, f"{BASE:020d}.timeindex{CLEANED_SUFFIX}", BASE)
     assert times.load()
     assert times.last == (NOW + 19, BASE + 190) == (segment.max_timestamp, segment.max_timestamp_offset)
     assert not files.exists(f"{NAME}.txnindex{CLEANED_SUFFIX}")

@@ -175,7 +175,7 @@ def test_segments_are_joined_and_their_indexes_made_anew() -> None:
     rig.write(300, TRANSACTION_INDEX_SUFFIX, b"")
     rig.clean()
     assert rig.bases() == [0]
-    index = OffsetIndex(rig.files, f"{DIRECTORY}/{0:020d}{INDEX_SUFFIX}", 0)
+    index = OffsetIndex(rig.files, DIRECTORY, f"{0:020d}{INDEX_SUFFIX}", 0)
     assert index.load()
     content = rig.read(0, LOG_SUFFIX)
     assert [RecordBatch(content, position).last_offset for _, position in index.entries()] == [

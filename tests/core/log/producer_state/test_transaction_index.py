@@ -14,7 +14,7 @@ ENTRIES = [AbortedTransaction(n, 7, n + 5, n + 6) for n in range(0, 30, 10)]
 def an_index() -> tuple[MemoryFiles, TransactionIndex]:
     files = MemoryFiles()
     files.make_directory("/d.index")
-    index = TransactionIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
+    index = TransactionIndex(files, OffsetIndex(files, "/d.index", "0.index", 0))
     for entry in ENTRIES:
         index.append(entry)
     return files, index
@@ -40,7 +40,7 @@ def test_the_index_reloads_what_was_flushed_and_not_truncated() -> None:
     index.truncate(10)
     files.crash()
     assert files.read_file(index.path) == encode_aborted(ENTRIES[:1]), "a power loss brings nothing back"
-    again = TransactionIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
+    again = TransactionIndex(files, OffsetIndex(files, "/d.index", "0.index", 0))
     again.load()
     assert (again.entries, again.flushed) == (ENTRIES[:1], 1)
 

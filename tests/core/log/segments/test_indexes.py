@@ -20,7 +20,7 @@ def flush(index: OffsetIndex | TimeIndex, below: int = 1 << 60) -> None:
 
 
 def offsets(count: int = 0, files: MemoryFiles | None = None) -> OffsetIndex:
-    index = OffsetIndex(files or MemoryFiles(), "/i.index", BASE)
+    index = OffsetIndex(files or MemoryFiles(), "", "i.index", BASE)
     for n in range(count):
         index.append(BASE + 10 * n, 100 * n)
     return index
@@ -72,14 +72,14 @@ def test_the_layouts_are_kafkas() -> None:
     index = offsets(2, files)
     flush(index)
     assert files.read_file("/i.index") == struct.pack(">iiii", 0, 0, 10, 100)
-    times = TimeIndex(files, "/i.timeindex", BASE)
+    times = TimeIndex(files, "", "i.timeindex", BASE)
     times.append(77, BASE + 5)
     flush(times)
     assert files.read_file("/i.timeindex") == struct.pack(">qi", 77, 5)
 
 
 def test_time_entries_only_rise() -> None:
-    times = TimeIndex(MemoryFiles(), "/t", BASE)
+    times = TimeIndex(MemoryFiles(), "", "t", BASE)
     for timestamp, offset in ((50, BASE), (50, BASE + 1), (40, BASE + 2), (60, BASE + 3)):
         times.append(timestamp, offset)
     assert times.entries() == [(50, BASE), (60, BASE + 3)]
@@ -165,7 +165,7 @@ def test_trim_removes_entries_that_a_late_worker_wrote() -> None:
 
 def test_keep_shortens_the_file_only_at_the_next_flush() -> None:
     files = MemoryFiles()
-    index = OffsetIndex(files, "/i.index", 0)
+    index = OffsetIndex(files, "", "i.index", 0)
     for n in range(1, 5):
         index.append(n, 10 * n)
     flush(index)
