@@ -38,6 +38,7 @@ from bench.ordinary_load import ordinary_rows
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
+from bench.readers.row import PartitionedReaders
 from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, SmallProduce, all_rows
 from bench.shapes.rows import shape_rows
 from bench.share_groups import share_rows
@@ -148,6 +149,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *shape_rows(),
         *view_rows(),
         *live_rows(),
+        PartitionedReaders(),
         *scaling_rows(),
         SqlScan(),
         SqlDashboard(),

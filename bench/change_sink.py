@@ -79,7 +79,7 @@ class ChangesToSql:
         if side.name == "peer":
             command = [*_LOOP, self._broker.bootstrap, _TOPIC, url]
         else:
-            command = list(_worker(self._place, self._broker, _sink(f"copy-{self._runs}", _TOPIC, url)))
+            command = list(worker_command(self._place, self._broker, _sink(f"copy-{self._runs}", _TOPIC, url)))
         with psycopg.connect(url, autocommit=True) as database:
             stored_offset = partial(_stored_offsets, database, side, _TOPIC)
             database.execute(_TABLE)
@@ -101,7 +101,7 @@ class ChangesToSql:
         make_topic(self._broker.bootstrap, _TOPIC)
         source = Database(self._server)
         connector = {"name": "capture", "connector.class": CONNECTOR_CLASS, **source.settings}
-        capture = [*_worker(place, self._broker, connector), "--once"]
+        capture = [*worker_command(place, self._broker, connector), "--once"]
         snapshot = f"{_TABLE}; {_INSERT} FROM generate_series(1, {orders}) n"
         with source.connection:
             for statement in (snapshot, _CHANGES.format(orders=orders, insert=_INSERT)):
@@ -212,7 +212,7 @@ class DebeziumToSql:
             converter, settings = self._converter(form)
             for prefix in ("key.converter", "value.converter"):
                 sink |= {prefix: converter} | {f"{prefix}.{setting}": value for setting, value in settings.items()}
-            command = list(_worker(place, self._broker, sink))
+            command = list(worker_command(place, self._broker, sink))
         return _Copier(self._stack.enter_context(running(command, place / "log")), database, name)
 
     def _copy(self, side: Side, form: str, count: int) -> Usage:
@@ -247,7 +247,7 @@ def _sink(name: str, topic: str, url: str) -> dict[str, str]:
     }
 
 
-def _worker(place: Path, broker: MoldauBroker, connector: dict[str, str]) -> Sequence[str]:
+def worker_command(place: Path, broker: MoldauBroker, connector: dict[str, str]) -> Sequence[str]:
     """Return the command that runs a connector in a worker with default settings."""
     worker = {"bootstrap.servers": broker.bootstrap, "listeners": f"http://127.0.0.1:{free_port()}"}
     return _moldau_connect(place, worker, connector)
