@@ -34,7 +34,8 @@ def _ids(schema: str, names: Sequence[str]) -> list[int]:
 
 def hold(connection: Connection, schema: str, names: Sequence[str]) -> None:
     """Mark the transaction with shared advisory locks for these names, so that a later task can find it."""
-    connection.execute(_HOLD, (_ids(schema, names),))
+    # The array is passed as text, because the driver is slow to adapt a list, and this runs for each batch.
+    connection.execute(_HOLD, ("{" + ",".join(map(str, _ids(schema, names))) + "}",))
 
 
 def end_holders(

@@ -27,7 +27,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 
+import msgspec
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
@@ -75,6 +77,20 @@ _MOVE = (  # This statement is built only once, because building it takes longer
     .values(next_offset=sa.bindparam("after"))
 )
 _MOVE_IN_TOPIC = _MOVE.where(OFFSETS.c.topic_id == sa.bindparam("of_id"))
+# PostgreSQL moves all offsets with one statement. The rows are a single parameter, so that one prepared statement
+# serves any number of partitions. They are locked in a fixed order, so that two tasks cannot deadlock.
+_MOVE_ALL = """
+UPDATE {table} AS stored SET next_offset = moves.after{assignments}
+FROM (
+    SELECT asked.* FROM json_to_recordset(CAST(:moves AS json)) AS asked (
+        of_topic text, of_partition int, of_id text, known bigint, after bigint, last_record text, last_epoch text
+    )
+    JOIN {table} AS locked ON connector = :name AND topic = of_topic AND partition = of_partition
+    WHERE next_offset = known{same_topic} ORDER BY of_topic COLLATE "C", of_partition FOR UPDATE OF locked
+) AS moves
+WHERE connector = :name AND topic = of_topic AND partition = of_partition
+RETURNING topic, partition
+"""
 _NOTICED_BY = {
     "topic_id": "a recreated topic",
     "last_record": "a topic that was restored from a backup",
@@ -277,7 +293,8 @@ class SinkOffsetsTable:
     def move(self, after: Offsets, last_records: Mapping[TopicPartition, LastRecord]) -> None:
         """Advance the offsets in the current transaction. Raise OffsetsMoved if another task has changed them."""
         self.hold(after)
-        # Update the rows in a fixed order, so that two tasks cannot deadlock.
+        moves: dict[TopicPartition, dict[str, object]] = {}
+        # Write the rows in a fixed order, so that two tasks cannot deadlock.
         for place, offset in sorted(after.items()):
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
             columns = self._last_record_columns(last_records.get(place))
@@ -286,18 +303,37 @@ class SinkOffsetsTable:
                     self._insert(place, offset, topic_id, **columns)
                 except sa.exc.IntegrityError:
                     raise self._moved(place) from None
-            elif not self._compare_and_set(place, known, offset, topic_id, **columns):
-                raise self._moved(place)
+            else:
+                row = {"of_topic": place.topic, "of_partition": place.partition, "known": known, "after": offset}
+                moves[place] = row | columns | ({"of_id": topic_id} if topic_id else {})
+        if (conflict := self._first_conflict(moves)) is not None:
+            raise self._moved(conflict)
 
-    def _compare_and_set(
-        self, place: TopicPartition, known: int, offset: int, topic_id: str | None, **columns: str | None
-    ) -> bool:
-        """Set a partition's offset if it is still `known`, and return whether it was set."""
+    def _first_conflict(self, moves: Mapping[TopicPartition, Mapping[str, object]]) -> TopicPartition | None:
+        """Carry out the moves, and return the first partition whose stored offset is not the known one, or None."""
         connection = self._db.connection
-        values: dict[str, object] = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
-        values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
-        values |= columns  # SQLAlchemy adds each parameter that is named after a column to the SET clause.
-        move = _MOVE_IN_TOPIC if topic_id else _MOVE
+        if len(moves) > 1 and connection.dialect.name == "postgresql":
+            values = {"name": self._connector, "moves": msgspec.json.encode(list(moves.values())).decode()}
+            result = connection.execute(self._move_all, values)
+            if result.rowcount == len(moves):
+                result.close()
+                return None
+            return min(moves.keys() - {TopicPartition(*row) for row in result}, default=None)
+        return next((place for place, row in moves.items() if not self._compare_and_set(row)), None)
+
+    @cached_property
+    def _move_all(self) -> sa.TextClause:
+        """The statement `_MOVE_ALL`, without the columns that the table lacks."""
+        assignments = "".join(f", {column} = moves.{column}" for column in self._last_record_columns(None))
+        same_topic = " AND (of_id IS NULL OR topic_id = of_id)" if self._has_ids else ""
+        return sa.text(_MOVE_ALL.format(table=OFFSETS_TABLE, assignments=assignments, same_topic=same_topic))
+
+    def _compare_and_set(self, row: Mapping[str, object]) -> bool:
+        """Set a partition's offset if it is still the known one, and return whether it was set."""
+        connection = self._db.connection
+        # SQLAlchemy adds each parameter that is named after a column to the SET clause.
+        values = {"name": self._connector, **row}
+        move = _MOVE_IN_TOPIC if "of_id" in row else _MOVE
         if connection.dialect.supports_sane_rowcount:
             return connection.execute(move, values).rowcount == 1
         assert move.whereclause is not None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from random import Random
 
 import psycopg
 import pytest
@@ -147,3 +148,60 @@ def test_a_sink_that_may_not_alter_its_offsets_table_works_without_fingerprints(
     sink.stop()
     assert postgresql.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 2, None)]
     assert "run: ALTER TABLE moldau_connect_offsets ADD COLUMN last_record varchar(40)" in caplog.text
+
+
+def _on_partitions(target: Target, count: int) -> SqlSink:
+    """Return a sink that has written the first record of each partition."""
+    sink = SqlSink("c", {"connection.url": target.url, "auto.create": "true"})
+    sink.topic_ids = {"t": "first"}
+    sink.start()
+    sink.open([TopicPartition("t", number) for number in range(count)])
+    sink.put(_one_in_each(count, 0))
+    return sink
+
+
+def _one_in_each(partitions: int, offset: int) -> list[SinkRecord]:
+    return [SinkRecord("t", number, offset, None, {"n": number}) for number in range(partitions)]
+
+
+@pytest.mark.parametrize("change", ["next_offset = 7", "topic_id = 'second'"])
+def test_one_moved_offset_rejects_the_batch_of_all_partitions(target: Target, change: str) -> None:
+    sink = _on_partitions(target, 4)
+    target.sql(f"""UPDATE moldau_connect_offsets SET {change} WHERE topic = 't' AND "partition" = 2""")
+    with pytest.raises(OffsetsMoved, match="writes t-2 "):
+        sink.put(_one_in_each(4, 1))
+    sink.stop()
+    assert target.sql("SELECT count(*) FROM t") == [(4,)]
+    assert target.sql("SELECT count(*) FROM moldau_connect_offsets WHERE next_offset = 2") == [(0,)]
+
+
+@pytest.mark.parametrize("old_table", [None, WITHOUT_TOPIC_IDS, WITH_TOPIC_IDS], ids=["new", "no ids", "ids"])
+def test_one_statement_moves_offsets_like_one_for_each_partition(
+    postgresql: Target, old_table: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if old_table:
+        postgresql.sql(old_table)
+        monkeypatch.setattr(SinkOffsetsTable, "_add_column", lambda *_: False)
+    sink = _opened(postgresql)
+    database = sink._db
+    places = [TopicPartition(topic, number) for topic in ("t", "T") for number in range(6)]
+    together, singly = (SinkOffsetsTable(database, name) for name in ("together", "singly"))
+    for table in together, singly:
+        table.open(places, {"t": "first"})
+    statements: list[str] = []
+    sa.event.listen(database.connection, "before_cursor_execute", lambda *arguments: statements.append(arguments[2]))
+    random = Random(0)
+    for _ in range(20):
+        after = {place: random.randrange(1, 2**62) for place in random.sample(places, random.randint(1, 12))}
+        last = {place: LastRecord(after[place] - 1, "ab", 3) for place in after if random.random() < 0.7}
+        with database.transaction():
+            for place in after:
+                singly.move({place: after[place]}, last)
+            statements.clear()
+            together.move(after, last)
+        assert sum("UPDATE" in statement for statement in statements) == bool(after.keys() & together.known.keys())
+        together.known |= after
+        singly.known |= after
+        rows = postgresql.sql("SELECT * FROM moldau_connect_offsets")
+        assert {row[1:] for row in rows if row[0] == "together"} == {row[1:] for row in rows if row[0] == "singly"}
+    sink.stop()
