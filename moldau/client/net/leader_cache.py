@@ -28,8 +28,10 @@ class LeaderCache:
         self._by_key: dict[PartitionKey, PartitionLeader] = {}
         self.partitions: dict[str, int] = {}  # the number of partitions of each topic
 
-    def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
+    def refresh(self, topics: Iterable[str], *, create: bool = False, keep: bool = False) -> None:
         """Fetch the current leaders of `topics`. `create` allows automatic topic creation.
+
+        The cache forgets all other topics, unless `keep` is set.
 
         Raise KafkaError if a topic is missing or not authorized, and Unreachable or LoginFailed if connecting fails.
         """
@@ -39,8 +41,9 @@ class LeaderCache:
         response = self._ask_any(request)
         self._connection.learn_brokers(response)
         nodes = {node.node_id: (node.host, node.port) for node in response.brokers}
-        self._by_key.clear()
-        self.partitions.clear()
+        if not keep:
+            self._by_key.clear()
+            self.partitions.clear()
         for topic in response.topics:
             name = topic.name or ""
             if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):

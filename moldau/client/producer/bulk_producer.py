@@ -299,7 +299,7 @@ class BulkProducer:
 
     def _find(self, topic: str) -> int:
         """Look up a topic's leaders, allowing automatic creation. Return an error code, or 0 if it is ready."""
-        self._leaders.refresh({*self._leaders.partitions, topic}, create=True)
+        self._leaders.refresh([topic], create=True, keep=True)
         return 0 if self._leaders.of((topic, 0)) is not None else ErrorCode.LEADER_NOT_AVAILABLE
 
     def _refresh_between_transactions(self) -> None:

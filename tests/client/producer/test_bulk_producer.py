@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import count
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
@@ -53,6 +54,17 @@ def read(connection: Connection, topic: str) -> dict[int, list[tuple[bytes | Non
             for part in reader.read(1.0):
                 found[part.partition] += [(record.key, record.value) for record in part.records()]
         return found
+
+
+def test_a_further_topic_does_not_repeat_the_lookup_of_the_others(
+    shared_connection: Connection, topic: str, producer: BulkProducer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    further = f"{topic}-further"
+    make_topic(shared_connection.bootstrap, further)
+    ask = Mock(wraps=producer._leaders._ask_any)
+    monkeypatch.setattr(producer._leaders, "_ask_any", ask)
+    assert [producer._partition_count(name) for name in (topic, further, topic)] == [3, 1, 3]
+    assert [asked.name for call in ask.call_args_list for asked in call.args[0].topics] == [topic, further]
 
 
 def test_committed_records_are_stored_once_and_in_order(
