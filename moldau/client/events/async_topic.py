@@ -9,13 +9,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.config import Connection, split_address
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import NotFound, Unreachable, raise_for_error, read_failure
+from moldau.client.events.combined_calls import CombinedCalls
 from moldau.client.events.produce_errors import produce_error
+from moldau.client.events.shared_polls import SharedPolls, has_news
 from moldau.client.model import EARLIEST, EARLIEST_LOCAL, LATEST, Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
 from moldau.client.producer.transaction_steps import ACKS_ALL
@@ -26,11 +29,13 @@ from moldau.core.protocol.messages.fetch import (
     FetchRequest,
     FetchResponse,
     FetchTopic,
+    PartitionData,
     StreamQueryData,
     StreamResult,
 )
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
@@ -51,8 +56,8 @@ NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is a
 # the leader.
 METADATA_AGE_MAX_S = 1.0
 DOWNLOAD_POLL_S = 0.02  # the pause between fetches while the broker downloads from remote storage
-# The ids of the connections to one broker. A partition's long polls use the partition index as their id. Connections
-# for stream reads ("lanes") have ids from FIRST_LANE downwards.
+# The ids of the connections to one broker. Connections for long polls have ids from 0 upwards. Connections for stream
+# reads ("lanes") have ids from FIRST_LANE downwards.
 SHARED = -1
 FIRST_LANE = -2
 # Queries for event streams carry this invalid offset, so that a broker that does not support them fails at once.
@@ -100,13 +105,17 @@ class AsyncTopic:
         self.leaders: list[LeaderAndEpoch | None] = []
         self.brokers: list[Address] = []
         self._connection = connection
-        # The connections, by address and connection id. Long polls get one connection per partition, because responses
+        # The connections, by address and connection id. A long poll needs a connection to itself, because responses
         # arrive in request order.
         self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
-        # Counts the requests in flight, so that a change of their leader can be noticed. The key is (partition, leader
-        # address, connection id).
-        self._in_flight: dict[tuple[int, Address, int], int] = {}
+        # Counts the requests in flight, so that a change of their leader can be noticed. The key is (partitions,
+        # leader address, connection id).
+        self._in_flight: dict[tuple[tuple[int, ...], Address, int], int] = {}
+        self._polls: dict[Address, SharedPolls] = {}
+        self._stable_ends: dict[int, int] = {}  # each partition's last stable offset at its latest fetch
+        # The offset lookups, by leader and ListOffsets timestamp.
+        self._lookups: dict[tuple[Address, int], CombinedCalls[int, dict[int, ListOffsetsPartitionResponse]]] = {}
         self._newest: dict[int, LeaderAndEpoch] = {}  # the latest known leader of each partition
         self._confirmed_at = -math.inf
         self._closings = 0  # how often `close` was called
@@ -262,33 +271,33 @@ class AsyncTopic:
 
     async def _ask_leader(
         self,
-        partition: int,
-        leader: LeaderAndEpoch,
+        partitions: tuple[int, ...],
+        address: Address,
         request: Any,
         response: type[R],
         wait_s: float = 0,
-        lane: int | None = None,
+        which: int = SHARED,
     ) -> R:
-        """Send a request to a partition's leader. Raise Unreachable as soon as the leader changes.
+        """Send a request to the leader of some partitions. Raise Unreachable as soon as one gets another leader.
 
-        Long polls (`wait_s`) use a separate connection, so that they do not delay other requests. `lane` selects one of
-        the connections that are reserved for reading event streams.
+        `which` is the id of the connection. A long poll (`wait_s`) must not use the shared one, because it would delay
+        other requests.
         """
-        which = FIRST_LANE - lane if lane is not None else partition if wait_s else SHARED
-        key = partition, leader.address, which
+        key = partitions, address, which
         in_flight = self._in_flight
         in_flight[key] = in_flight.get(key, 0) + 1
         if len(self.brokers) > 1 and (self._watcher is None or self._watcher.done()):
             self._watcher = asyncio.create_task(self._watch_leaders())
         try:
-            link = self._links.get((leader.address, which))
+            link = self._links.get((address, which))
             # `_link` makes the same check. Repeating it here avoids creating a coroutine for each append.
             if link is None or link.closed:
-                link = await self._link(leader.address, which)
+                link = await self._link(address, which)
             return await link.ask(request, response, wait_s)
         except Unreachable:
-            if self.leaders[partition] == leader:
-                self.leaders[partition] = None  # another broker may lead by now
+            for partition in partitions:
+                if (leader := self.leaders[partition]) is not None and leader.address == address:
+                    self.leaders[partition] = None  # another broker may lead by now
             raise
         finally:
             if left := in_flight.pop(key) - 1:
@@ -307,9 +316,9 @@ class AsyncTopic:
             turn += 1  # ask a different broker each time, because one may have stale metadata
             with contextlib.suppress(MoldauError):  # ignore errors, which the pending requests will report
                 await self._refresh(self.brokers[turn % len(self.brokers)])
-            for partition, address, which in list(self._in_flight):
-                leader = self.leaders[partition]
-                if leader is not None and leader.address != address:
+            for partitions, address, which in list(self._in_flight):
+                leaders = [self.leaders[partition] for partition in partitions]
+                if any(leader is not None and leader.address != address for leader in leaders):
                     self._disconnect((address, which))
 
     def _disconnect(self, key: tuple[Address, int]) -> None:
@@ -337,15 +346,15 @@ class AsyncTopic:
 
     def _produce(self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest) -> Awaitable[ProduceResponse]:
         """Send a Produce request. The event store overrides this to check the kind of broker first."""
-        return self._ask_leader(partition, leader, request, ProduceResponse)
+        return self._ask_leader((partition,), leader.address, request, ProduceResponse)
 
     async def fetch(
         self, partition: int, offset: int, max_wait_ms: int = 0, *, one_batch: bool = False
     ) -> FetchedBatches:
         """Fetch the committed batches from `offset` on, waiting up to `max_wait_ms` for new records.
 
-        Only one call at a time may wait on a partition. `one_batch` fetches only the batch at `offset`, even if it is
-        uncommitted. Raise Unreachable or KafkaError on failure.
+        Calls that wait share one request per broker. `one_batch` fetches only the batch at `offset`, even if it is
+        uncommitted, and never waits. Raise Unreachable or KafkaError on failure.
 
         The broker returns nothing while it downloads the records from remote storage. This method then retries until
         the connection's timeout, so an empty result never means a gap in the log.
@@ -355,8 +364,6 @@ class AsyncTopic:
             fetched, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
             if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
                 return fetched
-            # Retry with max_wait_ms=0. Long polls of a partition share one connection, so this retry could otherwise be
-            # stuck behind another caller's poll.
             deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
             if now() > deadline:
                 text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"
@@ -366,29 +373,54 @@ class AsyncTopic:
     async def _fetch_once(
         self, partition: int, offset: int, max_wait_ms: int, *, one_batch: bool
     ) -> tuple[FetchedBatches, bool]:
-        """Send one Fetch request, and return the batches and a flag.
+        """Fetch from a partition, and return the batches and a flag.
 
         The flag is True if the broker sent no batches although the partition has readable records at `offset`.
         """
         leader = await self._leader(partition)
         asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=1 if one_batch else PARTITION_BYTES)
-        request = FetchRequest(
-            max_wait_ms=max_wait_ms,
-            min_bytes=1,
-            isolation_level=READ_UNCOMMITTED if one_batch else READ_COMMITTED,
-            topics=[FetchTopic(self.name, self.id, [asked])],
-        )
-        answer = await self._ask_leader(partition, leader, request, FetchResponse, max_wait_ms / 1000)
-        code = answer.error_code or answer.responses[0].partitions[0].error_code
-        if code:
+        waits = max_wait_ms > 0 and not one_batch
+        if waits and offset >= self._stable_ends.get(partition, math.inf):
+            data = await self._poll(leader.address, asked, max_wait_ms)
+        else:
+            # A backlog is fetched separately, because a shared poll may download a partition's records twice.
+            isolation = READ_UNCOMMITTED if one_batch else READ_COMMITTED
+            data = (await self._send_fetch(leader.address, isolation, [asked], 0, SHARED))[partition]
+            if waits and not has_news(asked, data):
+                data = await self._poll(leader.address, asked, max_wait_ms)
+        if code := data.error_code:
             self._failed(partition, code)
             raise_for_error(code, read_failure(code), resource=f"{self.name}-{partition}, offset {offset}")
-        data = answer.responses[0].partitions[0]
+        self._stable_ends[partition] = data.last_stable_offset
         batches = [batch for batch in read_batches(data.records or b"", cut_tail=True) if batch.next_offset > offset]
         next_offset = batches[-1].next_offset if batches else offset
         seen = list(committed_batches(batches, data.aborted_transactions or []))
         is_withheld = not batches and offset < (data.high_watermark if one_batch else data.last_stable_offset)
         return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset), is_withheld
+
+    def _poll(self, address: Address, asked: FetchPartition, max_wait_ms: int) -> Awaitable[PartitionData]:
+        if address not in self._polls:
+            self._polls[address] = SharedPolls(partial(self._send_fetch, address, READ_COMMITTED))
+        return self._polls[address].poll(asked, max_wait_ms)
+
+    async def _send_fetch(
+        self, address: Address, isolation: int, asked: Sequence[FetchPartition], max_wait_ms: int, which: int
+    ) -> dict[int, PartitionData]:
+        """Send one Fetch request on the connection `which`, and return each partition's records or error code."""
+        partitions = tuple([part.partition for part in asked])
+        topics = [FetchTopic(self.name, self.id, list(asked))]
+        request = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, isolation_level=isolation, topics=topics)
+        answer = await self._ask_leader(partitions, address, request, FetchResponse, max_wait_ms / 1000, which)
+        if answer.error_code:
+            return {partition: PartitionData(partition, answer.error_code) for partition in partitions}
+        if not answer.responses:
+            raise await self._throttled(answer)
+        return {data.partition_index: data for topic in answer.responses for data in topic.partitions}
+
+    async def _throttled(self, answer: FetchResponse) -> KafkaError:
+        """Wait for as long as a throttled response demands, and return the error to raise."""
+        await asyncio.sleep(min(answer.throttle_time_ms / 1000, self._connection.timeout_s))
+        return KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"reads of {self.name} exceed this client's quota")
 
     async def fetch_streams(
         self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0
@@ -412,14 +444,15 @@ class AsyncTopic:
             stream_queries=queries,
         )
         try:
-            answer = await self._ask_leader(partition, leader, request, FetchResponse, wait_s, lane)
+            answer = await self._ask_leader(
+                (partition,), leader.address, request, FetchResponse, wait_s, FIRST_LANE - lane
+            )
         except asyncio.CancelledError:
             if wait_s:  # disconnect, or the abandoned request would delay the next one on this connection
                 self._disconnect((leader.address, FIRST_LANE - lane))
             raise
         if not answer.responses and not answer.error_code:
-            await asyncio.sleep(min(answer.throttle_time_ms / 1000, self._connection.timeout_s))
-            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"reads of {self.name} exceed this client's quota")
+            raise await self._throttled(answer)
         code = answer.error_code or answer.responses[0].partitions[0].error_code
         if answer.stream_results is None and code in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
             return None
@@ -441,17 +474,30 @@ class AsyncTopic:
         return await self._offset(partition, EARLIEST)
 
     async def _offset(self, partition: int, when: int) -> int:
-        """Look up a partition's offset for the ListOffsets timestamp `when`, such as LATEST."""
-        leader = await self._leader(partition)
-        asked = ListOffsetsTopic(self.name, [ListOffsetsPartition(partition, -1, when)])
-        request = ListOffsetsRequest(-1, READ_COMMITTED, [asked])
-        answer = await self._ask_leader(partition, leader, request, ListOffsetsResponse)
-        part = answer.topics[0].partitions[0]
+        """Look up a partition's offset for the ListOffsets timestamp `when`. Concurrent calls share a request."""
+        key = (await self._leader(partition)).address, when
+        if key not in self._lookups:
+            self._lookups[key] = CombinedCalls(partial(self._list_offsets, *key, self._closings))
+        part = (await self._lookups[key](partition))[partition]
         if part.error_code:
             self._failed(partition, part.error_code)
             raise_for_error(part.error_code, read_failure(part.error_code), resource=f"{self.name}-{partition}")
-        await self.open()  # raises if the topic was recreated, which ListOffsets cannot detect
         return part.offset
+
+    async def _list_offsets(
+        self, address: Address, when: int, closings: int, wanted: Sequence[int]
+    ) -> dict[int, ListOffsetsPartitionResponse]:
+        """Send one ListOffsets request, and return each partition's offset or error code."""
+        if closings != self._closings:  # the topic was closed before this task started, so open no connection
+            raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
+        partitions = tuple(set(wanted))
+        asked = ListOffsetsTopic(self.name, [ListOffsetsPartition(partition, -1, when) for partition in partitions])
+        request = ListOffsetsRequest(-1, READ_COMMITTED, [asked])
+        answer = await self._ask_leader(partitions, address, request, ListOffsetsResponse)
+        parts = {part.partition_index: part for topic in answer.topics for part in topic.partitions}
+        if closings == self._closings and not all(part.error_code for part in parts.values()):
+            await self.open()  # raises if the topic was recreated, which ListOffsets cannot detect
+        return parts
 
     def _failed(self, partition: int, code: int) -> None:
         """Forget a partition's cached leader if the error `code` suggests that it is outdated."""
@@ -463,6 +509,10 @@ class AsyncTopic:
 
     def close(self) -> None:
         self._closings += 1
+        for polls in self._polls.values():
+            polls.close()
+        self._polls.clear()
+        self._lookups.clear()
         if self._watcher is not None:
             self._watcher.cancel()
             self._watcher = None

@@ -98,7 +98,7 @@ class GuardedTopic(AsyncTopic):
         link = self._links.get((leader.address, SHARED))
         # Fast path: the connection is already verified, so avoid the cost of another coroutine.
         if link is not None and not link.closed and self._kinds.get(link) == self.checked:
-            return self._ask_leader(partition, leader, request, ProduceResponse)
+            return self._ask_leader((partition,), leader.address, request, ProduceResponse)
         return self._admit_and_produce(partition, leader, request)
 
     async def _admit_and_produce(
@@ -112,9 +112,11 @@ class GuardedTopic(AsyncTopic):
                     self.leaders[partition] = None  # Look up the leader again next time, because it may have changed.
                     await self.admit(link)
                 # No other task runs before the request is sent, so the request uses the verified connection.
-                return await self._ask_leader(partition, leader, request, ProduceResponse)
+                return await self._ask_leader((partition,), leader.address, request, ProduceResponse)
             # Ask through `_ask_leader`, because it stops waiting for an unresponsive leader once another broker is
             # elected.
-            response = await self._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
+            response = await self._ask_leader(
+                (partition,), leader.address, settings_request(self.name), DescribeConfigsResponse
+            )
             if link is not None and not link.closed:
                 self._learn(link, response)

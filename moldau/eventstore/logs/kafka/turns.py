@@ -111,7 +111,7 @@ class TurnQueue(AsyncTopic):
         leader = await self._leader(0)
         partition = FetchPartition(0, leader.epoch, ticket, partition_max_bytes=1024)
         request = FetchRequest(max_wait_ms=0, topics=[FetchTopic(self.name, self.id, [partition])])  # read_uncommitted
-        response = await self._ask_leader(0, leader, request, FetchResponse)
+        response = await self._ask_leader((0,), leader.address, request, FetchResponse)
         records = response.responses[0].partitions[0].records if response.responses else None
         batch = next(read_batches(records or b"", cut_tail=True), None)
         if batch is None or batch.is_control:
