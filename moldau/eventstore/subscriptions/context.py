@@ -13,6 +13,7 @@ from moldau.eventstore.subscriptions.basis import Basis
 from moldau.eventstore.subscriptions.groups import Group
 from moldau.eventstore.subscriptions.options import Options
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
+from moldau.eventstore.subscriptions.ticks import Ticks
 
 
 @dataclass(slots=True)
@@ -21,6 +22,7 @@ class RunContext:
     options: Options
     types: Collection[type]  # the event types that have a handler
     parts: StoreParts
+    polled_log: EventLog  # a fork of the store's log, on which all partitions wait for events together
     parking: EventLog
     group: Group
     status: SubscriptionStatus
@@ -34,6 +36,7 @@ class RunContext:
     process_id: Callable[[Recorded], str | None] | None
     offsets: dict[int, int] = field(default_factory=dict)  # the oldest unfinished offset in each owned partition
     calls: set[asyncio.Future[None]] = field(default_factory=set)  # one future for each running handler call
+    ticks: Ticks = field(default_factory=Ticks)
 
     @property
     def once(self) -> bool:

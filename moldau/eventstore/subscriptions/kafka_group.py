@@ -20,6 +20,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable
+from moldau.client.events.combined_calls import CombinedCalls
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.eventstore.blocking.native_threads import Inbox, NativeThread
 from moldau.eventstore.errors import StoreError
@@ -74,6 +75,7 @@ class KafkaGroup:
         self._revoke_timeout_s = stop_timeout_s + log.connection.timeout_s
         self._loop = asyncio.get_running_loop()
         self._calls: Inbox[tuple[Callable[[Consumer], Any], Future[Any]] | None] = Inbox()
+        self._commit_together = CombinedCalls(self._commit_assigned)
         self._ended: Future[None] | None = None
         self._is_leaving = False
         self._must_pause = False
@@ -103,16 +105,21 @@ class KafkaGroup:
 
     async def commit(self, partition: int, offset: int) -> None:
         ids = "" if partition in self.reset else f"{self._log.identity}/{self._parking_id}"
-        offsets = [TopicPartition(self._topic, partition, offset, ids)]
+        if partition not in await self._commit_together(TopicPartition(self._topic, partition, offset, ids)):
+            raise Unreachable(f"group {self._group}: partition {partition} is not assigned to this process")
 
-        def commit(consumer: Consumer) -> None:
+    async def _commit_assigned(self, offsets: list[TopicPartition]) -> set[int]:
+        """Commit the offsets of the partitions that this process owns, and return its assignment."""
+
+        def commit(consumer: Consumer) -> set[int]:
             # Check the assignment first. During a rebalance the client commits as a non-member, and an empty group
             # would accept that commit.
-            if all(owned.partition != partition for owned in consumer.assignment()):
-                raise Unreachable(f"group {self._group}: partition {partition} is not assigned to this process")
-            _checked(consumer.commit(offsets=offsets, asynchronous=False))
+            assigned = {owned.partition for owned in consumer.assignment()}
+            if allowed := [offset for offset in offsets if offset.partition in assigned]:
+                _checked(consumer.commit(offsets=allowed, asynchronous=False))
+            return assigned
 
-        await self._call(commit)
+        return await self._call(commit)
 
     async def leave(self) -> None:
         self._is_leaving = True
@@ -199,7 +206,7 @@ class KafkaGroup:
         if call is not None and call[1].set_running_or_notify_cancel():
             try:
                 call[1].set_result(call[0](consumer))
-            except (KafkaException, Unreachable) as error:
+            except KafkaException as error:
                 call[1].set_exception(error)
 
     def _on_assign(self, member: Member, _consumer: Consumer, partitions: list[TopicPartition]) -> None:

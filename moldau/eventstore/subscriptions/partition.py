@@ -22,7 +22,6 @@ from abc import abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from functools import partial
-from itertools import count
 from typing import Any, TypeVar
 
 from msgspec import structs
@@ -260,12 +259,15 @@ class PartitionWorker:
         """Periodically commit, check the ownership, start requested replays, and update the status."""
         run, backup_due = self.context, time.monotonic() + _BACKUP_EVERY_S
         end, problem = self._next, ""
-        for poll in count():
+        commit_round = -1
+        while True:
             try:
-                if poll % _POLLS_PER_COMMIT == 0:
+                if commit_round != run.ticks.count // _POLLS_PER_COMMIT:
+                    commit_round = run.ticks.count // _POLLS_PER_COMMIT
                     await self._commit()
-                await self._ledger.refresh()
-                end, problem = await run.parts.log.end(self.partition), ""
+                end = await run.parts.log.end(self.partition)
+                await self._ledger.refresh_if_appended()
+                problem = ""
                 await run.basis.verify()
             except MoldauError as error:
                 if not is_outage(error):
@@ -281,39 +283,38 @@ class PartitionWorker:
             run.status.partitions[self.partition] = PartitionReport(
                 self._offset, max(0, end - self._offset), len(self._ledger) - 1, problem or self.attempts.problem
             )
-            await asyncio.sleep(run.group.poll_s)
+            await run.ticks.wait(run.group.poll_s)
 
     # -- new events
 
     async def _read(self, end: int | None) -> None:
         """Read the partition and queue its events, up to the offset `end` if that is given."""
         run = self.context
-        log, known = run.parts.log.fork(), run.basis.places[self.partition]
+        known = run.basis.places[self.partition]
         is_rereading = self._next < known.offset
-        reader = PartitionReader(run.parts, log, self.partition, self._next, None if is_rereading else known.anchor)
+        reader = PartitionReader(
+            run.parts, run.polled_log, self.partition, self._next, None if is_rereading else known.anchor
+        )
         end = None if end is None else max(end, self._committed)
-        try:
-            while end is None or self._next < end:
-                page = await reader.wait()
-                if page.start_offset > self._next:
-                    offsets = f"offsets {self._next} to {page.start_offset - 1}"
-                    self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
-                if reader.offset > known.offset:
-                    # This reader has now reread everything up to `known`, where the previous reader stopped. The log
-                    # may have lost records between the two reads. So check that the previous reader's last record still
-                    # exists.
-                    if is_rereading:
-                        await run.basis.require({self.partition: known})
-                    run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
-                stop = page.next_offset if end is None else min(end, page.next_offset)
-                for stored in page.events:
-                    if stored.offset < stop:
-                        await self._accept(stored, page.traces.get(stored.offset, ""))
-                self._next = max(self._next, stop)
-                self._publish()
-                await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
-        finally:
-            await log.close()
+        while end is None or self._next < end:
+            page = await reader.wait()
+            if page.start_offset > self._next:
+                offsets = f"offsets {self._next} to {page.start_offset - 1}"
+                self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
+            if reader.offset > known.offset:
+                # This reader has now reread everything up to `known`, where the previous reader stopped. The log
+                # may have lost records between the two reads. So check that the previous reader's last record still
+                # exists.
+                if is_rereading:
+                    await run.basis.require({self.partition: known})
+                run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
+            stop = page.next_offset if end is None else min(end, page.next_offset)
+            for stored in page.events:
+                if stored.offset < stop:
+                    await self._accept(stored, page.traces.get(stored.offset, ""))
+            self._next = max(self._next, stop)
+            self._publish()
+            await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
 
     async def _accept(self, stored: StoredEvent, trace: str) -> None:
         """Queue a record's events for their handlers, waiting while the buffer is full."""

@@ -172,6 +172,7 @@ class Subscriber:
                 options=self.options,
                 types=frozenset(self._event_types),
                 parts=parts,
+                polled_log=parts.log.fork(),
                 parking=parked,
                 first_offsets=(await self._register(parts, parked, steps_id, skip_deleted=skip_deleted)).offsets,
                 group=self._group(parts, parked, skip_deleted=skip_deleted),
@@ -196,6 +197,8 @@ class Subscriber:
                         "start it with skip_deleted=True, --skip-deleted, or `skip-deleted = true` in its section of "
                         "platform.toml. The effects of lost events are not undone"
                     ) from None
+                finally:
+                    await context.polled_log.close()
 
     def _group(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Group:
         """Return the subscription's consumer group: a Kafka group, or an in-memory group for a `MemoryLog`."""

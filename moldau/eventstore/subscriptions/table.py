@@ -60,6 +60,8 @@ class StreamTable(Generic[V]):
         self._on_set = on_set
         self._entries: OrderedDict[str, tuple[int, V]] = OrderedDict()  # with their versions, oldest first
         self._version = 0
+        self._partition = log.partition_of(stream)
+        self._refreshed_at: tuple[int, int, int] | None = None  # the log's end offset, history and interruptions
         self._lock = asyncio.Lock()
 
     def __len__(self) -> int:
@@ -78,6 +80,18 @@ class StreamTable(Generic[V]):
     async def refresh(self) -> None:
         async with self._lock:
             await self._read()
+
+    async def refresh_if_appended(self) -> None:
+        """Refresh the table, unless its partition is known to be unchanged since the last call.
+
+        This is for polling many tables. One request returns the end offsets of all partitions, but a request for
+        streams covers only one partition.
+        """
+        log = self._log
+        state = (await log.end(self._partition), log.history, log.interruptions) if log.partitions > 1 else None
+        if state is None or state != self._refreshed_at:
+            await self.refresh()
+            self._refreshed_at = state
 
     async def update(self, changes: Callable[[], Mapping[str, V | None]]) -> Mapping[str, V | None]:
         """Store the result of `changes()` atomically, and return it. A value of None deletes its key.
