@@ -87,15 +87,19 @@ class EventFeed:
         try:
             while True:
                 done, _ = await asyncio.wait(polls, return_when=asyncio.FIRST_COMPLETED)
-                for task in done:
+                # Pages that do not advance are not yielded. They come first, so that `has_more` does not count them.
+                advances = {task: polls[task].offset != position.offsets[polls[task].partition] for task in done}
+                ready = sorted(done, key=advances.__getitem__)
+                for task in ready:
                     reader, page = polls.pop(task), task.result()
                     offset = position.offsets[reader.partition]
                     if not skip_deleted and 0 < offset < page.start_offset:
                         raise EventsDeleted(self._deleted(reader.partition, offset, page))
                     batch = await self._decode(reader, page, position, needed)
-                    moved, position = batch.position != position, batch.position
+                    batch.has_more = task is not ready[-1]
+                    position = batch.position
                     polls[asyncio.create_task(reader.wait())] = reader
-                    if moved:
+                    if advances[task]:
                         yield batch
         finally:
             for task in polls:

@@ -145,8 +145,10 @@ class Batch(_BatchFields):
         skipped: The records that could not be decoded and were not needed. Each has `stream`, `version` and `type`.
         stored: The records of `events` and `skipped`, in order. Like `skipped`, it is not part of the tuple.
         fetched: The records of `stored`, and the receipts between them. For internal use.
+        has_more: Whether the next batch is already fetched. For internal use.
     """
 
     skipped: Sequence[StoredEvent] = ()
     stored: Sequence[StoredEvent] = ()
     fetched: Sequence[StoredEvent] = ()
+    has_more: bool = False

@@ -1,11 +1,12 @@
-"""Divides batches of records into chunks, each of which is applied in one database transaction.
+"""Divides batches of records into chunks, and groups the chunks that are applied in one database transaction.
 
 The events that an upcaster makes from one record always stay in the same chunk.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
+from contextlib import aclosing
 from typing import NamedTuple
 
 from moldau.eventstore.logs.log import StoredEvent
@@ -52,3 +53,32 @@ class Chunk(NamedTuple):
             yield Chunk(self.records[start : index + 1], events[-1].position, self.traces, self.fetched)
             start = index + 1
         yield self._replace(records=self.records[start:])
+
+
+async def transactions(batches: AsyncGenerator[Batch], size: int) -> AsyncGenerator[list[Chunk]]:
+    """Yield the chunks of each transaction, with at most `size` records that have events.
+
+    Batches of several partitions share a transaction if they are already fetched. Nothing waits for further batches. If
+    a read fails, the chunks before it are yielded first.
+    """
+    chunks: list[Chunk] = []
+    room = size
+    async with aclosing(batches):
+        try:
+            async for batch in batches:
+                for chunk in Chunk.of(batch).split(size):
+                    records = len(chunk.decoded())
+                    if records > room:
+                        yield chunks
+                        chunks = []
+                        room = size
+                    chunks.append(chunk)
+                    room -= records
+                if not batch.has_more:
+                    yield chunks
+                    chunks = []
+                    room = size
+        except Exception:
+            if chunks:
+                yield chunks
+            raise

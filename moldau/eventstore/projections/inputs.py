@@ -19,7 +19,7 @@ from moldau.eventstore.events.personal import FORGOTTEN_TYPE, Forgotten
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import Position
-from moldau.eventstore.projections.chunks import Chunk
+from moldau.eventstore.projections.chunks import Chunk, transactions
 from moldau.eventstore.projections.edits import ViewCode
 from moldau.eventstore.projections.handlers import Handlers
 from moldau.eventstore.reading.partition_reader import PartitionReader
@@ -101,13 +101,13 @@ class Input:
         return {*self._handlers.by_type, *filter(self.handles, self._names), Deleted}
 
 
-async def merged(inputs: Mapping[str, Input], idle_s: float) -> AsyncGenerator[Chunk | None]:
-    """Yield chunks from all stores as they arrive, and None after each `idle_s` without any.
+async def merged(inputs: Mapping[str, Input], size: int, idle_s: float) -> AsyncGenerator[list[Chunk] | None]:
+    """Yield the chunks of each transaction as they arrive, and None after each `idle_s` without any.
 
-    A store's next batch is requested only after its previous batch was processed. So if a read fails, the position at
-    which it began is the store's saved checkpoint.
+    A transaction has up to `size` records of one store. If a read fails, its store's earlier chunks were processed.
+    The position at which the read began is therefore the store's saved checkpoint.
     """
-    feeds = [input.batches(input.start) for input in inputs.values()]
+    feeds = [transactions(input.batches(input.start), size) for input in inputs.values()]
     reads = {asyncio.ensure_future(anext(feed)): feed for feed in feeds}
     try:
         while True:
@@ -115,7 +115,7 @@ async def merged(inputs: Mapping[str, Input], idle_s: float) -> AsyncGenerator[C
             if not done:
                 yield None
             for task in done:
-                yield Chunk.of(task.result())
+                yield task.result()
                 feed = reads.pop(task)
                 reads[asyncio.ensure_future(anext(feed))] = feed
     finally:

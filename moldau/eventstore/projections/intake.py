@@ -41,17 +41,23 @@ class Intake:
         """Whether the messages of handlers' errors must be left out, because they may quote personal values."""
         return any(input.store.parts.privacy is not None for input in self.inputs.values())
 
-    def take(self, chunk: Chunk, connection: Connection, lineage: Lineage, *, error: str = "") -> list[Recorded]:
-        """Record in `lineage` that a chunk of records was read, and return the events to apply.
+    def take(
+        self, chunks: Sequence[Chunk], connection: Connection, lineage: Lineage, *, error: str = ""
+    ) -> list[Recorded]:
+        """Record in `lineage` that chunks of records were read, and return the events to apply.
 
-        Pass `error` if a handler has failed. The chunk then has only one decoded record, which is parked (set aside).
+        Pass `error` if a handler has failed. There is then only one decoded record, which is parked (set aside).
         """
-        topic_id = chunk.position.topic_id
-        source = lineage.sources[topic_id]
-        source.place = str(chunk.position)
-        source.note_writes(chunk.fetched, chunk.position)
-        records = self._park(chunk, connection, lineage, error) if lineage.parked or error else chunk.records
-        return self.note(self.inputs[topic_id], source, records)
+        events = []
+        for chunk in chunks:
+            topic_id = chunk.position.topic_id
+            source = lineage.sources[topic_id]
+            source.note_writes(chunk.fetched, chunk.position)
+            records = self._park(chunk, connection, lineage, error) if lineage.parked or error else chunk.records
+            events += self.note(self.inputs[topic_id], source, records)
+        for topic_id, position in {chunk.position.topic_id: chunk.position for chunk in chunks}.items():
+            lineage.sources[topic_id].place = str(position)
+        return events
 
     def note(self, input: Input, source: Source, records: Sequence[Record]) -> list[Recorded]:
         """Record in `source` which event types are applied or skipped, and return the records' events.

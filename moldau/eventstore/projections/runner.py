@@ -217,7 +217,7 @@ class ProjectionRunner:
         view, inputs = self.view, self._inputs.values()
         first, end = self._position(), joined([input.end for input in inputs])
         begun_s = replay_due_s = time.monotonic()
-        async with aclosing(merged(self._inputs, _IDLE_CHECK_S)) as batches:
+        async with aclosing(merged(self._inputs, EVENTS_PER_TRANSACTION, _IDLE_CHECK_S)) as transactions:
             while True:
                 if time.monotonic() >= replay_due_s:
                     await Replay(self.intake, view, self.bridge).run()
@@ -229,15 +229,14 @@ class ProjectionRunner:
                         return
                 elif self.once and self._position().has_reached(end):
                     return
-                if (batch := await anext(batches)) is None:
+                if (chunks := await anext(transactions)) is None:
                     await self.bridge.call(view.check_current)
                     continue
-                for chunk in batch.split(EVENTS_PER_TRANSACTION):
-                    await self._commit_or_park(chunk)
-                    backoff.succeeded()
-                    if self.progress is not None:
-                        progress = estimate(first, self._position(), end, time.monotonic() - begun_s)
-                        sync_result(self.progress(progress), "progress")
+                await self._commit_or_park(chunks)
+                backoff.succeeded()
+                if self.progress is not None:
+                    progress = estimate(first, self._position(), end, time.monotonic() - begun_s)
+                    sync_result(self.progress(progress), "progress")
 
     def _position(self) -> Position:
         return joined([self.view.position(topic_id) for topic_id in self._inputs])
@@ -246,41 +245,44 @@ class ProjectionRunner:
         if self.status is not None:
             self.status.committed(self._position().offsets, events, self.view.lineage.parked)
 
-    async def _commit_or_park(self, chunk: Chunk) -> None:
-        """Commit a chunk of events. If a handler fails, park (set aside) the failing record, if that is enabled.
+    async def _commit_or_park(self, chunks: Sequence[Chunk]) -> None:
+        """Commit chunks of one store. If a handler fails, park (set aside) the failing record, if that is enabled.
 
-        The failing record is found by bisecting the chunk. Savepoints would not work: they cannot isolate one event of
+        The failing record is found by bisecting a chunk. Savepoints would not work: they cannot isolate one event of
         a batch handler, and an ORM session's rollback undoes the whole transaction.
         """
+        input = self._inputs[chunks[0].position.topic_id]
         try:
-            await self._commit(chunk)
+            await self._commit(chunks)
             return
         except Exception as error:
             if (failed := vars(error).pop(FAILED_EVENT, None)) is None:
                 raise
-            records = len(chunk.decoded())
+            records = sum(len(chunk.decoded()) for chunk in chunks)
             if not self.intake.max_parked or (records == 1 and type(failed.event) in (Deleted, Forgotten)):
-                caused_by(error, _record_of(failed, self._inputs[chunk.position.topic_id].store.topic, chunk))
+                caused_by(error, _record_of(failed, input.store.topic, chunks))
                 raise
             failure = error
         if records > 1:
-            chunk = await self._inputs[chunk.position.topic_id].decoded_again(chunk)
-            for half in chunk.split((records + 1) // 2):
-                await self._commit_or_park(half)
+            for chunk in chunks:
+                for part in (await input.decoded_again(chunk)).split((records + 1) // 2):
+                    await self._commit_or_park([part])
         else:
-            await self._commit(chunk, type(failure).__name__)
+            await self._commit(chunks, type(failure).__name__)
             log_parked(self.intake, failed.stream, failed.version, failure)
 
-    async def _commit(self, chunk: Chunk, parked_for: str = "") -> None:
-        """Apply a chunk of events in one transaction.
+    async def _commit(self, chunks: Sequence[Chunk], parked_for: str = "") -> None:
+        """Apply chunks of one store in one transaction.
 
-        If `parked_for` names an error, the chunk is one failed record, which is set aside (parked) instead.
+        If `parked_for` names an error, they hold one failed record, which is set aside (parked) instead.
         """
-        tracer, begun_s = self._inputs[chunk.position.topic_id].store.tracer, time.monotonic()
-        count = sum(map(len, chunk.decoded()))
-        span = tracer.start(f"project {self.name}", chunk.traces) if tracer is not None and count else None
+        tracer = self._inputs[chunks[0].position.topic_id].store.tracer
+        begun_s = time.monotonic()
+        count = sum(sum(map(len, chunk.decoded())) for chunk in chunks)
+        traces = dict.fromkeys(trace for chunk in chunks for trace in chunk.traces)
+        span = tracer.start(f"project {self.name}", traces) if tracer is not None and count else None
         try:
-            await self.bridge.call(partial(self.view.advance, partial(self.intake.take, chunk, error=parked_for)))
+            await self.bridge.call(partial(self.view.advance, partial(self.intake.take, chunks, error=parked_for)))
         except BaseException as error:
             if span is not None:
                 span.end(StoreError(type(error).__name__) if self.intake.is_private else error)
@@ -324,13 +326,11 @@ class ProjectionRunner:
                 raise ReadStalled("the events up to the live version's position could not be read") from None
             return chunks
 
-        chunks = self.bridge.wait(read)
-        return lambda connection, lineage: [
-            recorded for chunk in chunks for recorded in self.intake.take(chunk, connection, lineage)
-        ]
+        return partial(self.intake.take, self.bridge.wait(read))
 
 
-def _record_of(event: Recorded, topic: str, chunk: Chunk) -> RecordPosition:
+def _record_of(event: Recorded, topic: str, chunks: Sequence[Chunk]) -> RecordPosition:
     """Return the topic, partition and offset of the record that an event was decoded from."""
-    stored = next(stored for stored, events in chunk.records if any(part is event for part in events or ()))
+    records = (record for chunk in chunks for record in chunk.records)
+    stored = next(stored for stored, events in records if any(part is event for part in events or ()))
     return RecordPosition(topic, stored.partition, stored.offset)
