@@ -28,8 +28,8 @@ EPOCH_MAX = 0x7FFF_FFFF
 # value.
 INVALIDATED_EPOCH = -2
 
-# A session may be evicted once it has been unused for this long. A small session may also be evicted once it is this
-# old.
+# A session may be evicted once it has been unused for this long. A consumer's small session may also be evicted once
+# it is this old.
 EVICTION_MS = 120_000
 SESSION_BYTES = 1024  # the approximate memory per session
 PARTITION_BYTES = 800  # the approximate memory per partition, without its topic's name or id
@@ -108,6 +108,7 @@ class FetchSession:
     alone: int = 0
     epoch: int = 1  # the epoch that the next request must have
     evictable: bool = False
+    privileged: bool = False  # whether an authorized follower owns it
     timer_due_ms: int = 0  # when its timer fires; 0 if there is none
     size: int = 0  # the number of partitions when the session was last used
     weight: int = SESSION_BYTES
@@ -237,7 +238,8 @@ class FetchSession:
 class FetchSessionCache:
     """The sessions of one broker: at most `slots`, and at most `bytes_max` of memory.
 
-    A single tenant may use at most `tenant_percentage` of each limit.
+    A single tenant may use at most `tenant_percentage` of each limit. The sessions of followers are privileged: they
+    displace the sessions of consumers, because a follower without a session reads all its partitions for each record.
     """
 
     def __init__(
@@ -285,16 +287,18 @@ class FetchSessionCache:
             self.remove(session.id)
 
     def create(
-        self, places: list[RequestedPartition], now_ms: int, *, by_id: bool, tenant: str = ""
+        self, places: list[RequestedPartition], now_ms: int, *, by_id: bool, tenant: str = "", privileged: bool = False
     ) -> FetchSession | None:
         """Create a session for the distinct partitions `places`, in this order. Return None if the cache is full."""
         size = len(places)
         weight = SESSION_BYTES + size * PARTITION_BYTES + sum(len(name or topic_id) for name, topic_id, _ in places)
         if tenant and not self._fits_share(tenant, 1, weight, now_ms):
             return None
+        if privileged:
+            self._displace_consumers(1, weight, now_ms)
         if not self._fits(weight, now_ms) or not self._has_slot(size, now_ms):
             return None
-        session = FetchSession(self._new_id(), by_id, created_ms=now_ms, used_ms=now_ms)
+        session = FetchSession(self._new_id(), by_id, created_ms=now_ms, used_ms=now_ms, privileged=privileged)
         for place in places:
             session.add(*place)
         self._sessions[session.id] = session
@@ -328,6 +332,8 @@ class FetchSessionCache:
             self._use(session, now_ms)
             if grown <= 0:
                 return True
+            if session.privileged:
+                self._displace_consumers(0, 0, now_ms)
             if (not session.tenant or self._fits_share(session.tenant, 0, 0, now_ms)) and self._fits(0, now_ms):
                 return True
         self.remove(session.id)
@@ -363,9 +369,33 @@ class FetchSessionCache:
             self.partitions += size - session.size
             session.size = size
             self._smallest_evictable = min(self._smallest_evictable, size)
-        if not session.evictable and now_ms - session.created_ms > EVICTION_MS:
+        if not (session.evictable or session.privileged) and now_ms - session.created_ms > EVICTION_MS:
             session.evictable = True
             self._smallest_evictable = min(self._smallest_evictable, size)
+
+    def _displace_consumers(self, slots: int, more: int, now_ms: int) -> None:
+        """Make room for `slots` sessions and `more` bytes, by evicting stale sessions and then the smallest consumers.
+
+        Nothing is evicted if that would not make enough room.
+        """
+        lacking_slots = len(self._sessions) + slots - self._slots
+        lacking_bytes = self.bytes_used + more - self._bytes_max
+        if lacking_slots <= 0 and lacking_bytes <= 0:
+            return
+        stale = []
+        consumers = []
+        for session in self._sessions.values():
+            if now_ms - session.used_ms > EVICTION_MS:
+                stale.append(session)
+            elif not session.privileged:
+                consumers.append(session)
+        candidates = stale + sorted(consumers, key=_BY_SIZE)
+        for count, session in enumerate(candidates, 1):
+            lacking_bytes -= session.weight
+            if count >= lacking_slots and lacking_bytes <= 0:
+                for displaced in candidates[:count]:
+                    self._evict(displaced)
+                return
 
     def _fits(self, more: int, now_ms: int) -> bool:
         """Return whether `more` bytes fit into the cache, evicting stale sessions as needed."""

@@ -346,3 +346,39 @@ def test_a_reader_of_another_log_is_told_so_each_time(diverging: bool) -> None:
     assert session.must_send(part, answer)
     assert session.must_send(part, answer) == diverging
     assert (part in session.due) == diverging
+
+
+def follower_session(sessions: FetchSessionCache, size: int, now_ms: int = 0) -> FetchSession | None:
+    places = [("t", bytes(16), FetchPartition(index)) for index in range(size)]
+    return sessions.create(places, now_ms, by_id=False, privileged=True)
+
+
+def test_followers_displace_the_smallest_consumers_but_not_each_other() -> None:
+    sessions = FetchSessionCache(2, 1 << 20, numbered())
+    large = made(sessions, 9, 0)
+    assert large is not None
+    assert made(sessions, 5, 0)
+    assert follower_session(sessions, 1)
+    assert sessions.get(large.id) is large
+    assert follower_session(sessions, 1)
+    assert follower_session(sessions, 9) is None
+    assert follower_session(sessions, 9, EVICTION_MS + 1), "unused sessions expire"
+
+
+def test_a_larger_consumer_does_not_evict_an_active_follower() -> None:
+    sessions = FetchSessionCache(1, 1 << 20, numbered())
+    follower = follower_session(sessions, 1)
+    assert follower is not None
+    sessions.update(follower, [], [], EVICTION_MS + 1)
+    assert made(sessions, 9, EVICTION_MS + 1) is None
+
+
+def test_a_follower_takes_the_memory_of_consumers_only_if_it_then_fits() -> None:
+    sessions = FetchSessionCache(10, 2 * SESSION_BYTES + 10 * (PARTITION_BYTES + 1), numbered())
+    assert made(sessions, 9, 0)
+    assert follower_session(sessions, 20) is None
+    follower = follower_session(sessions, 1)
+    assert follower is not None
+    assert sessions.evictions == 0
+    assert sessions.update(follower, [FetchTopic("t", partitions=[FetchPartition(1)])], [], 0)
+    assert sessions.bytes_used == follower.weight

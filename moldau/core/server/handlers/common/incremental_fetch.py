@@ -98,7 +98,10 @@ def open_session(reading: FetchReader) -> None:
     services = reading.ctx.services
     by_id = reading.version >= TOPIC_IDS_SINCE
     tenant = "" if reading.ctx.account is None else reading.ctx.account.tenant.name
-    session = services.fetch_sessions.create(places, services.replicas.now_ms, by_id=by_id, tenant=tenant)
+    # Any client can send a replica id. Only an authorized follower of a local partition gets results without an error.
+    privileged = reading.follower >= 0 and any(not answer.error_code for _, _, answer in answers)
+    now_ms = services.replicas.now_ms
+    session = services.fetch_sessions.create(places, now_ms, by_id=by_id, tenant=tenant, privileged=privileged)
     if session is None:
         return
     if reading.idle is not None:

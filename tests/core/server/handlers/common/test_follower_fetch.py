@@ -114,3 +114,18 @@ def test_the_fast_path_responds_like_the_general_path(monkeypatch: pytest.Monkey
     monkeypatch.setattr(fetch, "try_follower_fast_path", lambda *_: None)
     for seed, found in enumerate(short):
         assert found == told(seed), f"seed {seed}"
+
+
+@pytest.mark.parametrize(("replica_id", "gets_session"), [(2, True), (9, False), (-1, False)])
+def test_only_a_real_follower_gets_a_session_from_a_full_cache(replica_id: int, gets_session: bool) -> None:
+    simulation = Simulation(1, durable=False)
+    simulation.heal()
+    leader = simulation.leader
+    sessions = leader.context.services.fetch_sessions
+    while sessions.create([("", TOPIC_ID, FetchPartition())], leader.replicas.now_ms, by_id=True):
+        pass
+    topic = FetchTopic(topic_id=TOPIC_ID, partitions=[FetchPartition(partition_max_bytes=100)])
+    responses: list[FetchResponse] = []
+    request = FetchRequest(topics=[topic], session_epoch=0, replica_state=ReplicaState(replica_id))
+    leader.handle(request, responses.append)
+    assert [response.session_id != 0 for response in responses] == [gets_session]
