@@ -34,7 +34,8 @@ from bench.live.rows import live_rows
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.mirror import MirrorCatchUp
-from bench.ordinary_load import ordinary_rows
+from bench.ordinary.rows import ordinary_rows, replicated_ordinary_row, secured_ordinary_row
+from bench.ordinary.secured import started_secured
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
@@ -171,7 +172,8 @@ def rows_by_start() -> dict[Start, list[Row]]:
     ]
     return {
         started: of_one_broker,
-        started_clusters: [*cluster_rows(), *failover_rows()],
+        started_secured: [secured_ordinary_row()],
+        started_clusters: [*cluster_rows(), replicated_ordinary_row(), *failover_rows()],
         started_kafka_controlled: kafka_controlled_rows(),
     }
 

@@ -44,15 +44,31 @@ class Question(NamedTuple):
         return None
 
 
-_SMALL_CASES = ("-1-page-cache", "-100-page-cache", "-100-page-cache-v7")
 _LIVE_CASES = ("-count-1", "-count-12", "-count-48", "-join-1", "-join-12", "-join-48")
 
 QUESTIONS = (
     Question("Broker start to first record", "start", "acknowledged record", 0.25, in_readme=True),
     Question("Idle broker's memory", "start", "idle memory", 0.15, in_readme=True),
-    Question("Single records, 10 connections", "small-10-page-cache", "rate", 1.5, in_readme=True),
-    Question("Single records, 1 or 100 connections", "small", "rate", 1.5, suffixes=_SMALL_CASES),
+    Question(
+        "Single records, 10 or 100 connections",
+        "small-10-page-cache",
+        "rate",
+        1.5,
+        in_readme=True,
+        further=(Question("100 connections", "small-100-page-cache", "rate", 1.5),),
+    ),
     Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
+    Question(
+        "An ordinary load, CPU and p99",
+        "ordinary-load-2-groups",
+        "broker CPU",
+        0.5,
+        further=(
+            Question("p99", "ordinary-load-2-groups", "p99 from produce to consume", 1.0),
+            Question("other clients", "ordinary-load", "broker CPU", 0.8, suffixes=("-java", "-secured", "-20-groups")),
+        ),
+    ),
+    Question("A transaction on 48 partitions", "transactions-48-partitions", "p50", 3.0),
     Question(
         "Bulk produce, also over TLS, CPU per GB",
         "bulk-produce-1024-page-cache",
@@ -61,8 +77,13 @@ QUESTIONS = (
         further=(Question("over TLS", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),),
     ),
     Question("Bulk consume in Python, CPU per GB", "bulk-consume-python", "CPU per GB", 1.1),
-    Question("A tenant's Fetch", "tenant-fetch", "rate", 0.9),
-    Question("A tenant's p99 while another floods", "tenant-flood", "over its quiet p99", limit=5.0),
+    Question(
+        "A tenant's Fetch, and its p99 while another floods",
+        "tenant-fetch",
+        "rate",
+        0.9,
+        further=(Question("p99", "tenant-flood", "over its quiet p99", limit=5.0),),
+    ),
     Question("Cold read of a tiered topic", "tiered-read-0-ms", "rate", 0.7),
     Question("Produce p99 during uploads", "tiered-produce-page-cache", "over that without tiering", limit=1.5),
     Question("Mirroring", "mirror", ": rate, (uncompressed|lz4)", 3.0),

@@ -73,7 +73,7 @@ def page_figures(answered: Answers) -> str:
 def headlines(answered: Answers) -> str:
     """Return the README's table."""
     rows = [
-        (question.text, value(result, "moldau"), value(result, "peer"), peer_name(result), f"`{question.row}`")
+        (question.text, value(result, "moldau"), value(result, "peer"), peer_name(result), f"`{result['row']}`")
         for question, result in answered.items()
         if question.in_readme
     ]

@@ -81,6 +81,10 @@ class Side:
         more = ",".join(f"{key}={value}" for key, value in settings.items())
         return {"bootstrap": f"{broker.host}:{self._ports[protocol]}", "settings": more}
 
+    def client_settings(self) -> dict[str, str]:
+        """Return the settings with which an application connects to this side."""
+        return {"bootstrap.servers": self.broker.bootstrap}
+
     def make_topic(self, name: str, partitions: int, mode: str) -> None:
         """Create a topic with the durability `mode` and wait until every partition is served."""
         make_topic(self.broker.bootstrap, name, partitions, self.broker.topic_configs(mode))

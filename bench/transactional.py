@@ -17,6 +17,7 @@ from bench.sides import PARTITIONS, Side, run_program
 STATE_TOPIC = "__transaction_state"
 RECORDS = 100  # in each transaction
 WIDE_PARTITIONS = 48
+NARROW = "Moldau with one partition"
 
 
 def set_mode(side: Side, mode: str) -> None:
@@ -90,24 +91,34 @@ class WideTransactions:
     """Compares synced transactions that write the same records to 48 partitions and to a single one."""
 
     name = f"transactions-{WIDE_PARTITIONS}-partitions"
-    own_brokers = False
+    own_brokers = True
     figures = (
-        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: p50", "us", "synced"),
-        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: broker CPU for each", "us", "synced"),
-        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: p50 over that on one partition", "times", "synced"),
+        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: p50", "us", "synced", against=NARROW),
+        Figure(f"a transaction on {WIDE_PARTITIONS} partitions: broker CPU for each", "us", "synced", against=NARROW),
     )
 
+    def __init__(self) -> None:
+        self._moldau: Side | None = None  # it serves both sides
+
     def warm_up(self, side: Side, scale: Scale) -> None:
-        set_mode(side, "synced")
-        side.make_topic(self.name, WIDE_PARTITIONS, "synced")
-        self._run(side, WIDE_PARTITIONS, scale.warm_up_seconds)
+        if self._moldau is None:
+            self._moldau = Side("moldau", side.broker.directory)
+            self._moldau.broker.start()
+            set_mode(self._moldau, "synced")
+            self._moldau.make_topic(self.name, WIDE_PARTITIONS, "synced")
+        self.measure(side, scale, -1)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        narrow = self._run(side, 1, scale.seconds)
-        with side.usage() as used:
-            wide = self._run(side, WIDE_PARTITIONS, scale.seconds)
-        values = wide["p50_us"], used.cpu_seconds / wide["transactions"] * 1e6, wide["p50_us"] / narrow["p50_us"]
+        assert self._moldau is not None
+        with self._moldau.usage() as used:
+            answer = self._run(self._moldau, WIDE_PARTITIONS if side.name == "moldau" else 1, scale.seconds / 2)
+        values = answer["p50_us"], used.cpu_seconds / answer["transactions"] * 1e6
         return Measured(dict(zip(self.figures, values, strict=True)), used)
+
+    def close(self) -> None:
+        if self._moldau is not None:
+            self._moldau.close()
+            self._moldau = None
 
     def _run(self, side: Side, width: int, seconds: float) -> dict[str, float]:
         return run_program(
