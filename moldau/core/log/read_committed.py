@@ -49,6 +49,9 @@ def collect_aborted_transactions(
       slice and raise CorruptData.
     """
     segments = log.segments
+    active = segments[-1]
+    if offset >= active.base_offset and active.verification is None and not active.aborted.entries:
+        return []
     start = number = max(0, bisect_right(segments, offset, key=_base_offset) - 1)
     while segments[number].file is not piece.file:
         number += 1

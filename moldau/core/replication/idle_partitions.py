@@ -57,16 +57,19 @@ class IdlePartitions:
             self.clear()
             self._conditions = conditions
 
-    def add(self, topic: TopicKey, partition: LocalReplica, asked: FetchPartition, result: PartitionData) -> bool:
-        """Remember a result until its partition changes. Return False if the broker has no room for it."""
+    def add(
+        self, topic: TopicKey, partition: LocalReplica, asked: FetchPartition, result: PartitionData
+    ) -> IdleResult | None:
+        """Remember a result until its partition changes, and return its shared form. Return None without room."""
         self._forget(partition)
         if not self._budget.free:
-            return False
+            return None
         self._budget.free -= 1
         self._watched[partition] = topic, asked
-        self.results.setdefault(topic, {})[asked] = IdleResult(*msgspec.structs.astuple(result))  # type: ignore[arg-type]
+        shared = IdleResult(*msgspec.structs.astuple(result))  # type: ignore[arg-type]
+        self.results.setdefault(topic, {})[asked] = shared
         partition.fetch_waiters[self] = None
-        return True
+        return shared
 
     def keep_only(self, requested: Iterable[tuple[TopicKey, FetchPartition]]) -> None:
         """Forget the results that the latest request has not used, so that their partitions do not end its wait."""

@@ -308,8 +308,8 @@ class ReplicaFetcher(Generic[T]):
 
     def _take(self, key: Key, follower: T, answer: PartitionData) -> None:
         """Apply one partition's response and schedule its next fetch, or handle its error."""
-        code = _error_code(answer.error_code) if answer.error_code else ErrorCode.NONE
-        if code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
+        code = _error_code(answer.error_code)
+        if code and code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
             self._asked.forget(key)
             self._positions.pop(key, None)
             if code is ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -317,8 +317,9 @@ class ReplicaFetcher(Generic[T]):
             else:
                 self._list_offset(key, follower, EARLIEST_LOCAL, partial(self._continue_remote, key, follower))
             return
-        why = code.name
-        if code is ErrorCode.NONE:
+        if code:
+            why = code.name
+        else:
             try:
                 refusal = follower.take(answer)
             except (MoldauError, OSError) as error:

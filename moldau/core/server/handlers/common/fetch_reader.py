@@ -291,8 +291,9 @@ class FetchReader:
                     idle is not None
                     and not idle.is_busy
                     and self._is_idle(partition, part, answer)
-                    and idle.add(key, partition, part, answer)
+                    and (shared := idle.add(key, partition, part, answer)) is not None
                 ):
+                    answer = shared  # so that later responses reuse this response's encoding
                     idle_count += 1
                 else:
                     self.partitions[partition] = part
@@ -393,7 +394,7 @@ class FetchReader:
         if isinstance(records, Refusal):
             return partition_error(partition.index, records.code)
         answer.records = records
-        self.size += len(records)
+        self.size += records.length
         self._busy_count += 1
         return answer
 
