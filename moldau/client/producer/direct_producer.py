@@ -26,10 +26,9 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY, BrokerPool, find_coordinator
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
-from moldau.client.producer.open_batch import EncodedBatch, OutgoingBatch, RecordTuple, transactional_batch
+from moldau.client.producer.open_batch import OutgoingBatch, RecordTuple, transactional_batch
 from moldau.client.producer.transaction_steps import NOT_APPLIED, TransactionSteps, add_partitions_error
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.protocol.batch import ProducerSequence
 from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
@@ -203,14 +202,10 @@ class DirectProducer:
             if len(batches) > 1:
                 waiting.append((key, batches[1:]))
             batch = self._round[key] = batches[0]
-            sequence = steps.sequence(key)
-            producer = ProducerSequence(steps.producer_id, steps.epoch, sequence)
-            if isinstance(batch, EncodedBatch):
-                steps.advance(key, sequence, batch.records)
-                data = batch.with_producer(producer)
+            if isinstance(batch, list):
+                data = transactional_batch(batch, now_ms, steps.reserve(key, len(batch)), self._compression)
             else:
-                steps.advance(key, sequence, len(batch))
-                data = transactional_batch(batch, now_ms, producer, self._compression)
+                data = batch.with_producer(steps.reserve(key, batch.records))
             self._unacknowledged[key] = data
             size += len(data)
 
@@ -251,7 +246,7 @@ class DirectProducer:
     def _acknowledge(self, key: PartitionKey, base_offset: int) -> None:
         del self._unacknowledged[key]
         batch = self._round[key]
-        if isinstance(batch, EncodedBatch):
+        if not isinstance(batch, list):
             if batch.written is not None:
                 batch.written(base_offset + batch.records - 1)
             return

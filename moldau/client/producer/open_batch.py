@@ -7,21 +7,28 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
 from moldau.client.producer.same_key_encoder import OFFSET_DELTAS, RECORDS_MAX
-from moldau.core.protocol.batch import HEADER, HEADER_SIZE, ProducerSequence, pack_batch, with_checksum
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, pack_batch, with_checksum
+from moldau.core.protocol.compression import CompressionCodec, by_name
 from moldau.core.protocol.primitives import zigzag
 
 BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
+# This is more than a record needs besides its key and value. It also keeps a batch within `RECORDS_MAX`.
+RECORD_BYTES = 32
 
 _CACHED_VARINTS_MAX = 1 << 14
 _NULL, _ZERO = b"\1", b"\0"
 _PLAIN_START = b"\0\0"  # the start of a record with no attributes and a timestamp delta of 0
 _COMPRESSED_FROM_BYTES = 512  # a smaller batch would hardly shrink
+_UNCOMPRESSED = by_name("none")
 
 RecordHeaders = Sequence[tuple[str, str | bytes | None]]
 # A record's topic, key, value, timestamp, partition (or -1), headers, and a callback that receives its offset.
 RecordTuple = tuple[
     str, bytes | None, bytes | None, int | None, int, RecordHeaders | None, Callable[[int], None] | None
 ]
+
+
+Producer = tuple[int, int, int]  # a producer id, an epoch and a sequence number
 
 
 class EncodedBatch(NamedTuple):
@@ -31,13 +38,57 @@ class EncodedBatch(NamedTuple):
     records: int
     written: Callable[[int], None] | None = None
 
-    def with_producer(self, producer: ProducerSequence) -> bytes:
-        """Return the batch with a producer id, an epoch and a sequence number."""
+    def with_producer(self, producer: Producer) -> bytes:
+        """Return the finished batch."""
         *fields, _, _, _, count = HEADER.unpack_from(self.data)
         return with_checksum(HEADER.pack(*fields, *producer, count), self.data[HEADER_SIZE:])
 
 
-OutgoingBatch = list[RecordTuple] | EncodedBatch
+class KeyValueBatch:
+    """A transactional batch that is being filled with records without headers. It is used like `EncodedBatch`."""
+
+    __slots__ = ("_codec", "_parts", "_room", "_timestamp", "records", "written")
+
+    def __init__(self, most_bytes: int, timestamp: int, codec: CompressionCodec) -> None:
+        self.records = 0
+        self.written: Callable[[int], None] | None = None
+        self._parts: list[bytes] = []
+        self._room = most_bytes
+        self._timestamp = timestamp
+        self._codec = codec
+
+    def add(self, key: bytes | None, value: bytes | None) -> bool:
+        """Add a record if it fits or is the first. Return whether it was added."""
+        body = b"".join(
+            (
+                _PLAIN_START,
+                OFFSET_DELTAS[self.records],
+                _NULL if key is None else _VARINTS[len(key)] + key,
+                _NULL if value is None else _VARINTS[len(value)] + value,
+                _ZERO,
+            )
+        )
+        self._room -= RECORD_BYTES + len(body)
+        if self._room < 0 and self.records:
+            return False
+        self._parts += _VARINTS[len(body)], body
+        self.records += 1
+        return True
+
+    def with_producer(self, producer: Producer) -> bytes:
+        """Return the finished batch."""
+        data = b"".join(self._parts)
+        return pack_batch(
+            data,
+            count=self.records,
+            timestamp=self._timestamp,
+            compression=self._codec if len(data) >= _COMPRESSED_FROM_BYTES else _UNCOMPRESSED,
+            producer=producer,
+            transactional=True,
+        )
+
+
+OutgoingBatch = list[RecordTuple] | EncodedBatch | KeyValueBatch
 
 
 class OutgoingRecord(Protocol):
@@ -134,9 +185,7 @@ class OpenBatch:
         return largest
 
 
-def transactional_batch(
-    records: Sequence[RecordTuple], now_ms: int, producer: ProducerSequence, compression: str
-) -> bytes:
+def transactional_batch(records: Sequence[RecordTuple], now_ms: int, producer: Producer, compression: str) -> bytes:
     """Encode at most `RECORDS_MAX` records as one batch. A timestamp of None or 0 means `now_ms`."""
     varints = _VARINTS
     parts: list[bytes] = []
@@ -162,7 +211,7 @@ def transactional_batch(
         count=len(records),
         timestamp=first_ms,
         max_timestamp=latest_ms,
-        compression=compression if len(data) >= _COMPRESSED_FROM_BYTES else "none",
+        compression=compression if len(data) >= _COMPRESSED_FROM_BYTES else _UNCOMPRESSED,
         producer=producer,
         transactional=True,
     )

@@ -79,6 +79,12 @@ class TransactionSteps:
         """Move the partition's sequence number past a batch of `count` records that starts at `sequence`."""
         self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
 
+    def reserve(self, partition: PartitionKey, count: int) -> tuple[int, int, int]:
+        """Take the sequence numbers for `count` records. Return the producer id, the epoch and the first number."""
+        sequence = self._sequences.get(partition, 0)
+        self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
+        return self.producer_id, self.epoch, sequence
+
     def add_partitions(self, partitions: Iterable[PartitionKey]) -> Step[AddPartitionsToTxnResponse]:
         """Build the request that adds partitions to the transaction. `add_partitions_error` reads its response."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
@@ -121,5 +127,7 @@ def add_partitions_error(response: AddPartitionsToTxnResponse) -> int:
     """
     topics = response.results_by_topic_v3_and_below
     codes = [part.partition_error_code for topic in topics for part in topic.results_by_partition]
+    if not any(codes):
+        return ErrorCode.NONE
     causes = [code for code in codes if code not in (ErrorCode.NONE, ErrorCode.OPERATION_NOT_ATTEMPTED)]
-    return causes[0] if causes else max(codes, default=ErrorCode.NONE)
+    return causes[0] if causes else max(codes)

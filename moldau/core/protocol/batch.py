@@ -28,6 +28,8 @@ from moldau.core.protocol.primitives import Buffer, read_zigzag, read_zigzag64, 
 
 HEADER = struct.Struct(">qiibIhiqqqhii")
 HEADER_SIZE = HEADER.size
+_UNCOVERED = struct.Struct(">qiibI")  # the header up to and including the checksum
+_COVERED = struct.Struct(">hiqqqhii")  # the rest of the header
 LENGTH_FROM = 12  # `length` counts the bytes from this position on
 CRC_FROM = 21  # the checksum covers the bytes from this position on
 MAGIC = 2
@@ -315,7 +317,7 @@ def pack_batch(
     base_offset: int = 0,
     leader_epoch: int = 0,
     compression: str | codecs.CompressionCodec = "none",
-    producer: ProducerSequence = NO_PRODUCER,
+    producer: tuple[int, int, int] = NO_PRODUCER,
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:
@@ -324,14 +326,8 @@ def pack_batch(
     By default, the header gives them one timestamp and consecutive offsets.
     """
     codec = codecs.by_name(compression) if isinstance(compression, str) else compression
-    data = codec.compress(records)
     producer_id, producer_epoch, base_sequence = producer
-    head = HEADER.pack(
-        base_offset,
-        HEADER_SIZE - LENGTH_FROM + len(data),
-        leader_epoch,
-        MAGIC,
-        0,
+    covered = _COVERED.pack(
         codec.number | (TRANSACTIONAL if transactional else 0) | (CONTROL if control else 0),
         count - 1 if last_delta is None else last_delta,
         timestamp,
@@ -341,7 +337,9 @@ def pack_batch(
         base_sequence,
         count,
     )
-    return with_checksum(head, data)
+    covered += codec.compress(records) if codec.number else records
+    length = CRC_FROM - LENGTH_FROM + len(covered)
+    return _UNCOVERED.pack(base_offset, length, leader_epoch, MAGIC, google_crc32c.value(covered)) + covered
 
 
 def renumbered(data: bytes, count: int) -> bytes:

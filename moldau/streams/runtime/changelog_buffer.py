@@ -7,15 +7,15 @@ A chunk is an ordinary record batch with a record per key, so the broker can com
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import cache, partial
 from types import ModuleType
 
 import numpy as np
 
 from moldau.client.model import PartitionKey
-from moldau.client.producer.open_batch import BATCH_BYTES, EncodedBatch, OutgoingBatch, RecordTuple
-from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch, pack_batch
+from moldau.client.producer.open_batch import BATCH_BYTES, RECORD_BYTES, EncodedBatch, KeyValueBatch, RecordTuple
+from moldau.core.protocol.batch import HEADER_SIZE, NO_PRODUCER, RecordBatch, pack_batch
 from moldau.core.protocol.compression import CompressionCodec, by_name
 from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans
 from moldau.streams.columnar.kernel_loading import load_kernels
@@ -23,8 +23,6 @@ from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.engine.error_handling import OffsetCallback
 
 CHUNK_RECORDS_MIN = 1024  # A shorter list is not worth loading the compiled encoder.
-# This is more than a record needs besides its key and value. It also keeps a batch within `RECORDS_MAX`.
-_RECORD_BYTES = 32
 # This level is twice as fast as the default for rows with ids and times, and its output is a tenth larger.
 _LZ4_LEVEL = -7
 
@@ -33,45 +31,32 @@ class ChangelogBuffer:
     """The changelog records of one transaction. Only a batch with a single record can exceed `batch_bytes`."""
 
     def __init__(self, batch_bytes: int, compression: str) -> None:
-        self.batches: dict[PartitionKey, list[OutgoingBatch]] = {}
+        self.batches: dict[PartitionKey, list[EncodedBatch | KeyValueBatch]] = {}
         self._batch_bytes = min(batch_bytes - HEADER_SIZE, BATCH_BYTES)
         self._compression = compression
-        # The last batch of each partition if records can be added to it, and its free bytes.
-        self._open: dict[PartitionKey, tuple[list[RecordTuple], int]] = {}
 
     def add(self, place: PartitionKey, keys: ByteStrings, values: ByteStrings, written: OffsetCallback | None) -> None:
         """Add at least one record. `written` will get the offset of the last one."""
+        batches = self.batches.setdefault(place, [])
         is_large = isinstance(keys, ValueSpans) or len(keys) >= CHUNK_RECORDS_MIN
         if is_large and (kernels := load_kernels("span_kernels")) is not None:
             *chunks, last = self._chunks(as_spans(keys), as_spans(values), kernels)
-            self.batches.setdefault(place, []).extend([*chunks, last._replace(written=written)])
-            self._open.pop(place, None)
-        else:
-            self._add_singly(place, as_list(keys), as_list(values), written)
-
-    def _add_singly(
-        self,
-        place: PartitionKey,
-        keys: Sequence[bytes | None],
-        values: Sequence[bytes | None],
-        written: OffsetCallback | None,
-    ) -> None:
-        topic, partition = place
-        records, room = self._open.get(place, ([], 0))
-        for key, value in zip(keys, values, strict=True):
-            size = _RECORD_BYTES + len(key or b"") + len(value or b"")
-            if size > room:
-                records = []
-                room = self._batch_bytes
-                self.batches.setdefault(place, []).append(records)
-            records.append((topic, key, value, None, partition, None, None))
-            room -= size
-        records[-1] = topic, keys[-1], values[-1], None, partition, None, written
-        self._open[place] = records, room
+            batches += [*chunks, last._replace(written=written)]
+            return
+        batch = batches[-1] if batches and isinstance(batches[-1], KeyValueBatch) else None
+        # A batch reports only the offset of its last record, so it must not outgrow another caller's records.
+        if batch is not None and batch.written not in (None, written):
+            batch = None
+        for key, value in zip(as_list(keys), as_list(values), strict=True):
+            while batch is None or not batch.add(key, value):
+                batch = KeyValueBatch(self._batch_bytes, time.time_ns() // 1_000_000, _codec(self._compression))
+                batches.append(batch)
+        assert batch is not None
+        batch.written = written
 
     def _chunks(self, keys: ValueSpans, values: ValueSpans, kernels: ModuleType) -> Iterator[EncodedBatch]:
         """Encode records as batches that are as full as possible."""
-        sizes = _RECORD_BYTES + np.maximum(keys.sizes, 0) + np.maximum(values.sizes, 0)
+        sizes = RECORD_BYTES + np.maximum(keys.sizes, 0) + np.maximum(values.sizes, 0)
         bounds = np.concatenate([[0], sizes.cumsum()])
         now_ms = time.time_ns() // 1_000_000
         start = 0
@@ -85,7 +70,7 @@ class ChangelogBuffer:
                 buffer[:size].tobytes(),
                 count=count,
                 timestamp=now_ms,
-                compression=_chunk_codec(self._compression),
+                compression=_codec(self._compression),
                 transactional=True,
             )
             yield EncodedBatch(data, count)
@@ -95,20 +80,16 @@ class ChangelogBuffer:
         """Yield the single records, for a transaction that librdkafka must write after all."""
         for (topic, partition), batches in self.batches.items():
             for batch in batches:
-                if not isinstance(batch, EncodedBatch):
-                    yield from batch
-                    continue
-                for record in RecordBatch(batch.data).records():
+                for record in RecordBatch(batch.with_producer(NO_PRODUCER)).records():
                     written = batch.written if record.offset == batch.records - 1 else None
                     yield topic, record.key, record.value, None, partition, None, written
 
     def clear(self) -> None:
         self.batches = {}
-        self._open.clear()
 
 
 @cache
-def _chunk_codec(name: str) -> CompressionCodec:
+def _codec(name: str) -> CompressionCodec:
     """Return a codec by its name. For lz4, prefer the package `lz4`, because cramjam lacks the fast levels."""
     codec = by_name(name)
     if name != "lz4":

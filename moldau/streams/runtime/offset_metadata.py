@@ -55,12 +55,16 @@ class OffsetMetadataCodec:
         self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None, forced_epoch: int = 0
     ) -> str:
         """Return the metadata to commit with an offset of `topic`."""
-        entries = [self._texts.get(topic, ""), *([f"{_START}={start}"] if start else [])]
-        entries += [f"{_FORCED}={forced_epoch}"] if forced_epoch else []
+        text = f"{times};{self._texts.get(topic, '')}"
+        if start:
+            text += f",{_START}={start}"
+        if forced_epoch:
+            text += f",{_FORCED}={forced_epoch}"
         for key, (time, idle, ended, written) in (frontiers or {}).items():
-            entries.append(f"{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}")
-            entries += [] if written == UNKNOWN else [f"{_WRITTEN}{key}={written}"]
-        return f"{times};{','.join(entries)}"
+            text += f",{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}"
+            if written != UNKNOWN:
+                text += f",{_WRITTEN}{key}={written}"
+        return text
 
     def times(self, topic: str, metadata: str) -> str:
         """Check an offset's stored metadata, and return its stream times.

@@ -24,7 +24,7 @@ from moldau.client.diagnostics.authorization_errors import (
 )
 from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.errors import error_text
-from moldau.client.producer.call_timeout import call_within
+from moldau.client.producer.call_timeout import TimedCalls
 from moldau.client.producer.direct_producer import compression_of
 from moldau.client.producer.open_batch import RecordTuple, encode_headers
 from moldau.core.base.errors import InvariantBroken, MoldauError
@@ -79,6 +79,7 @@ class TransactionalWriter:
         self._changelogs = ChangelogBuffer(0, "none")  # replaced by `open`
         self._buffers_changelogs = False  # false if librdkafka writes them in this epoch
         self._sent: int | None = None  # the length of `_buffer` when the offsets were sent
+        self._offset_calls = TimedCalls("send offsets")
         self._known_topic = ""
         self._report = refusals.delivered if refusals.needs_reports else None
         self._app = app
@@ -271,7 +272,8 @@ class TransactionalWriter:
         if self._sent is not None:
             raise InvariantBroken("a record was written after the transaction's offsets")
         try:
-            self.begin()
+            if not self.in_transaction:
+                self.begin()
         except KafkaException as error:
             raise WriteFailed(error_text(error)) from error
         self._changelogs.add((topic, partition), keys, values, written)
@@ -421,7 +423,7 @@ class TransactionalWriter:
         librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
         """
         send = partial(self._producer.send_offsets_to_transaction, positions, group, _OFFSETS_S)
-        call_within(_OFFSETS_S + _GRACE_S, "send offsets", send)
+        self._offset_calls.run(_OFFSETS_S + _GRACE_S, send)
 
     def traced(self, parents: Iterable[bytes | None]) -> Span:
         """Return the tracing span of the next commit. If there is none yet, start it with these trace parents."""
@@ -437,6 +439,7 @@ class TransactionalWriter:
 
     def close(self, *, clean: bool) -> None:
         """Abort the open transaction."""
+        self._offset_calls.close()
         self._end_span(sys.exc_info()[1])
         try:
             if self.in_transaction and self._direct.allows_abort:

@@ -7,24 +7,25 @@ import threading
 import pytest
 
 from moldau.client.errors import ResponseTimeout
-from moldau.client.producer.call_timeout import call_within
+from moldau.client.producer.call_timeout import TimedCalls
 
 
-def test_a_call_within_the_timeout_completes() -> None:
-    done: list[int] = []
-    call_within(60.0, "append", lambda: done.append(1))
-    assert done == [1]
-
-
-def test_an_exception_of_the_call_reaches_its_caller() -> None:
+def test_calls_share_a_thread_that_ends_with_close() -> None:
+    threads = []
+    calls = TimedCalls("append")
+    calls.run(60.0, lambda: threads.append(threading.current_thread()))
     with pytest.raises(ZeroDivisionError):
-        call_within(60.0, "divide", lambda: 1 // 0)
+        calls.run(60.0, lambda: 1 // 0)
+    calls.run(60.0, lambda: threads.append(threading.current_thread()))
+    assert threads[0] is threads[1]
+    calls.close()
+    threads[0].join()
 
 
 def test_a_call_that_times_out_is_left_on_a_daemon_thread() -> None:
     answer = threading.Event()
     with pytest.raises(ResponseTimeout, match=r"^commit offsets: no response within 0\.01 s$"):
-        call_within(0.01, "commit offsets", answer.wait)
+        TimedCalls("commit offsets").run(0.01, answer.wait)
     (left,) = [thread for thread in threading.enumerate() if thread.name == "commit offsets"]
     assert left.daemon  # else it would hold up the end of the process
     answer.set()

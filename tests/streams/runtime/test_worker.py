@@ -25,12 +25,12 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.errors import Unreachable
-from moldau.client.producer.call_timeout import call_within
+from moldau.client.producer.call_timeout import TimedCalls
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
-from moldau.streams.runtime import feeder, transactional_writer, worker, worker_context
+from moldau.streams.runtime import feeder, worker, worker_context
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.formats.table_copy_format import parse_offset_marker
@@ -130,9 +130,8 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
             super().send_offsets_to_transaction(*arguments)
 
     monkeypatch.setattr("confluent_kafka.Producer", Forgetful)
-    monkeypatch.setattr(
-        transactional_writer, "call_within", lambda _, what, call: call_within(next(limits), what, call)
-    )
+    run = TimedCalls.run
+    monkeypatch.setattr(TimedCalls, "run", lambda self, _, call: run(self, next(limits), call))
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
