@@ -57,6 +57,9 @@ class RowFormat(Protocol):
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
 
+    def plain_json_reader(self) -> Callable[[bytes, Sequence[Any]], bytes | None]:
+        """Return a function that converts a JSON value and its key to internal JSON, or gives None to ask for `row`."""
+
     def narrowed(self, column: str, rule: CellRule) -> CellRule:
         """Adapt a rule of the compiled JSON converter to a column.
 

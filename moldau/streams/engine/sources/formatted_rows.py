@@ -55,6 +55,8 @@ class RowsWithKeys:
         self._format = form
         self._encode = ValueSerde(value).encode
         self._read = formats.payload_reader(source.topic, source.format, form)
+        self._read_plain = form.plain_json_reader() if self._read is json_payload else None
+        self._key_names = ", ".join(form.key_columns)
         self._read_key_fields = formats.key_reader(source, is_by_name=True)
         self._read_key = self._read_key_fields if source.key_format or source.changes else _raw_key
         self._stored_names = {field.name: field.encode_name for field in value.fields}
@@ -62,7 +64,8 @@ class RowsWithKeys:
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert the records of a SQL table with a primary key to normalized keys and JSON rows."""
         records, retractions = framed(records, self._source), _with_header(records, RETRACTION)
-        keys = given = records.keys.to_list()
+        given = records.keys.to_list()
+        keys = given.copy()
         rows: list[bytes | None] = [None] * len(keys)
         if len(keys) >= BATCH_MIN and self._read is json_payload and (spans := records.nullable_spans):
             plain = read_keys(self._read_key_fields, self._format, records.keys, UNKNOWN_TYPE)[0]
@@ -73,17 +76,25 @@ class RowsWithKeys:
         for index, value in zip(pending, records.values_at(pending), strict=True):
             try:
                 parts = self._key(given[index])
-                payload = (None, UNKNOWN_TYPE) if value is None or index in retractions else self._read(value)
-                rows[index] = None if payload[0] is None else self._encode(self._format.row(payload, parts))
+                rows[index] = None if value is None or index in retractions else self._row(value, parts)
                 keys[index] = group_key(parts, nulls=True)
             except UNREADABLE as error:
                 hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(value or b"")
                 reject(index, ValueError(f"{error}{hint}"))
                 keys[index] = None
+        column = records.keys if keys == given else binary(keys)
+        converted = RecordColumns(column, rows, records.timestamps, records.offsets, headers=records.headers)
+        if None not in keys:
+            return ConvertedRecords(converted, None, len(pending))
         indexes = [index for index, key in enumerate(keys) if key is not None]
-        converted = RecordColumns(binary(keys), rows, records.timestamps, records.offsets, headers=records.headers)
-        valid = converted if len(indexes) == len(keys) else converted.only(indexes)
-        return ConvertedRecords(valid, indexes, len(pending))
+        return ConvertedRecords(converted.only(indexes), indexes, len(pending))
+
+    def _row(self, value: bytes, key: Sequence[Any]) -> bytes | None:
+        """Return the internal JSON of a value's row, or None if the value is null."""
+        if self._read_plain is not None and (row := self._read_plain(value, key)):
+            return row
+        payload = self._read(value)
+        return None if payload[0] is None else self._encode(self._format.row(payload, key))
 
     def captured(self, key: bytes | None, event: ChangeEvent, headers: RowHeaders) -> tuple[bytes | None, ChangeEvent]:
         """Convert a change event's key and row to their internal form. Raise one of `UNREADABLE` if invalid."""
@@ -101,7 +112,7 @@ class RowsWithKeys:
 
     def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
         """Decode a record's key into the values of the primary key's columns."""
-        columns = ", ".join(self._format.key_columns)
+        columns = self._key_names
         if data is None:
             raise ValueError(f"the record has no key to read the primary key ({columns}) from")
         try:

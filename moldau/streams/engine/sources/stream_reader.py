@@ -128,7 +128,7 @@ class StreamReader:
             if headers is not None:
                 kept = take_rows(headers.to_frame(HEADERS), batch.frame[ORIGIN].to_numpy())
                 batch.frame = batch.frame.hstack(kept)
-            partitions = np.broadcast_to(np.asarray(owners, np.int64), len(records))
+            partitions = np.full(len(records), owners, np.int64)
             if self._needs_source_columns:
                 columns = {
                     SOURCE_PARTITION.name: partitions,

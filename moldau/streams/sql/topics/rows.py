@@ -27,6 +27,7 @@ from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.column_projection import ColumnProjection, is_plain
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import RowDecoder
+from moldau.streams.sql.topics.keyed_json import KeyedJson
 from moldau.streams.sql.topics.options import TEXT
 from moldau.streams.sql.topics.value_readers import folded, is_json, narrowed_rule, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
@@ -193,6 +194,9 @@ class SqlRows:
                 raise ValueError(f"{column} is null or missing, but is declared NOT NULL")
         return self.value.type(*fields.values())
 
+    def plain_json_reader(self) -> Callable[[bytes, Sequence[Any]], bytes | None]:
+        return KeyedJson(self, self.key_columns).internal_row
+
     def narrowed(self, column: str, rule: CellRule) -> CellRule:
         return narrowed_rule(self.columns[column], rule)
 
@@ -242,7 +246,8 @@ class SqlRows:
         return self.writers(Target.PYTHON)
 
     def to_json(self, row: Any) -> bytes:
-        return dump_json(self._written(row, self._json_writers))
+        is_unchanged = self.has_plain_names and not self._json_writers
+        return dump_json(row if is_unchanged else self._written(row, self._json_writers))
 
     def json_fields(self) -> list[str]:
         """Return the names of the JSON columns, and the paths of the JSON values inside other columns."""
