@@ -13,6 +13,7 @@ _SEED = 0x9747B28C
 _M = 0x5BD1E995
 _ALL = 0xFFFF_FFFF
 _POSITIVE = 0x7FFF_FFFF
+_BLOCK = struct.Struct("<I")
 _CACHED_KEY_BYTES = 64
 
 
@@ -28,6 +29,14 @@ def cached_partition_of(key: bytes, partitions: int) -> int:
     """Return the partition of a key that is likely to occur again. The hashes of short keys are cached."""
     hashed = _cached_murmur2(key) if len(key) <= _CACHED_KEY_BYTES else murmur2(key)
     return (hashed & _POSITIVE) % partitions
+
+
+def cached_hashes(keys: Sequence[bytes]) -> list[int]:
+    """Return the murmur2 hashes of keys that are likely to occur again."""
+    if max(map(len, keys), default=0) <= _CACHED_KEY_BYTES:
+        return list(map(_cached_murmur2, keys))
+    hashes = {key: murmur2(key) for key in set(keys)}
+    return [hashes[key] for key in keys]
 
 
 def partition_of(key: bytes, partitions: int) -> int:
@@ -46,9 +55,9 @@ def partitions_of(keys: Sequence[bytes], partitions: int) -> list[int]:
 
 def _mixed(hashed: int, blocks: bytes) -> int:
     """Mix whole four-byte blocks into a murmur2 state."""
-    for (block,) in struct.iter_unpack("<I", blocks):
+    for (block,) in _BLOCK.iter_unpack(blocks):
         block = block * _M & _ALL
-        hashed = hashed * _M & _ALL ^ (block ^ block >> 24) * _M & _ALL
+        hashed = (hashed * _M ^ (block ^ block >> 24) * _M) & _ALL
     return hashed
 
 

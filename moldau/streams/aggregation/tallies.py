@@ -224,15 +224,18 @@ def _signs(rows: GroupedRows, column: pl.Series) -> Numbers:
 
 
 def _integer_sums(column: pl.Series, signs: Numbers, groups: Groups) -> npt.NDArray[Any]:
-    """Return the signed sum of each group's integers or unscaled decimals, as a Python integer.
+    """Return the signed sum of each group's integers or unscaled decimals.
 
-    The numbers are added in words of 32 bits, so that no sum overflows. Only a number's highest word has a sign.
+    Large numbers are added in words of 32 bits, so that no sum overflows. Only a number's highest word has a sign.
     """
     if column.dtype.is_decimal():
         array = column.alias("value").to_arrow()
         words = np.frombuffer(array.buffers()[1], np.uint32, 4 * len(array), 16 * array.offset)
     else:
-        words = column.cast(pl.Int64).to_numpy().view(np.uint32)
+        numbers = column.cast(pl.Int64).to_numpy()
+        if max(numbers.item(numbers.argmax()), -numbers.item(numbers.argmin())) * len(numbers) < 1 << 63:
+            return groups.sums(signs * numbers)
+        words = numbers.view(np.uint32)
     *lower, highest = words.reshape(len(column), -1).T
     totals = groups.sums(signs * highest.view(np.int32)).astype(object)
     for word in reversed(lower):

@@ -9,7 +9,7 @@ filter only the frame, and leave `rows` unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
@@ -159,11 +159,38 @@ class ColumnBatch:
                 column = None if (cells := self.cells(name)) is None else parsed_cells(cells, self.value.schema[name])
             if column is None:
                 values = values or self.selected()
-                column = field_column(name, values, self.value)
-            columns.append(column.alias(name))
+                columns.append(field_column(name, values, self.value))
+            else:
+                columns.append(column.alias(name))
         if columns:
             self.frame = set_columns(self.frame, columns)
         return self.frame
+
+    def projected(self, passed: Mapping[str, str], value: ValueType) -> ColumnBatch | None:
+        """Return the same frame with values that have only the `passed` fields, given as new name to old name.
+
+        Return None if the frame would have to change, because it has columns of fields or omits some values.
+        """
+        rows = self._rows
+        source = self.value
+        if callable(rows) and not isinstance(rows, LazyValues):
+            return None
+        size = rows.size if isinstance(rows, LazyValues) else len(rows)
+        if size != self.frame.height or field_columns(self.frame) or not set(passed.values()) <= source.schema.keys():
+            return None
+
+        def build() -> list[Any]:
+            values = rows() if isinstance(rows, LazyValues) else rows
+            return value.from_fields([source.field_values(passed[name], values) for name in value.schema])
+
+        if not isinstance(rows, LazyValues):  # A function's result may lack a field, and that must raise now.
+            return ColumnBatch(self.frame, value, build())
+
+        def cells(name: str) -> pl.Series | None:
+            is_same = source.schema[passed[name]] == value.schema[name]
+            return rows.cells(passed[name]) if is_same and rows.cells else None
+
+        return ColumnBatch(self.frame, value, deferred_values(build, size, cells))
 
     def copied(self) -> ColumnBatch:
         """Return a batch with copies of the values, which a user's function may modify."""
@@ -189,6 +216,11 @@ def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any] | 
 def internal_columns(frame: pl.DataFrame) -> list[str]:
     """Return the names of the metadata columns, which are kept when a record's value is replaced."""
     return [name for name in frame.columns if name.startswith("\0")]
+
+
+def field_columns(frame: pl.DataFrame) -> list[str]:
+    """Return the names of the columns that are not `internal_columns`."""
+    return [name for name in frame.columns if name[:1] != "\0"]
 
 
 def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache, cached_property
+from itertools import chain, starmap
+from operator import add
 from typing import Any
 
 import polars as pl
+from msgspec.structs import astuple
 
 from moldau.streams.columnar.batch import LazyValues, deferred_values, numbered_batch
 from moldau.streams.columnar.binary import lines_of
@@ -108,4 +111,11 @@ def joined_values(
         values, field = sources[name]
         return None if values.cells is None else values.cells(field)
 
-    return deferred_values(lambda: list(map(combine, left(), right())), left.size, cells)
+    def build() -> list[Any]:
+        lefts = left()
+        rights = right()
+        if not all(side.is_struct for side in sides) or type(None) in map(type, chain(lefts, rights)):
+            return list(map(combine, lefts, rights))
+        return list(starmap(result.type, map(add, map(astuple, lefts), map(astuple, rights))))
+
+    return deferred_values(build, left.size, cells)

@@ -22,7 +22,9 @@ _CHUNKED_SLOWDOWN = 8  # Reading a row from a chunked column costs as much as co
 
 def frame_of(columns: list[pl.Series]) -> pl.DataFrame:
     """Build a frame from columns of equal length, without the slow checks of the DataFrame constructor."""
-    return columns[0].to_frame().hstack(columns[1:], in_place=True) if columns else pl.DataFrame()
+    if len(columns) > 1:
+        return columns[0].to_frame().hstack(columns[1:], in_place=True)
+    return columns[0].to_frame() if columns else pl.DataFrame()
 
 
 def stacked(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:

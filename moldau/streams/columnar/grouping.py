@@ -142,6 +142,8 @@ def few_groups(columns: Sequence[pl.Series | Numbers]) -> Groups | None:
             lists.append(column.to_list())
         else:
             return None
+        if len(lists) == 1 < len(columns) and len(set(lists[0])) == count:
+            return Groups(np.arange(count), np.arange(count))
     keys = lists[0] if len(lists) == 1 else zip(*lists, strict=True)
     known: dict[Any, int] = {}
     rows = list(map(known.setdefault, keys, range(count)))

@@ -19,7 +19,7 @@ def json_values(batch: ColumnBatch) -> list[bytes] | None:
 
 def json_column(batch: ColumnBatch) -> pl.Series | None:
     """Encode each value for an internal topic from the batch's columns. Return None if the objects must be encoded."""
-    if len(batch) < _ROWS_MIN or not (batch.value.is_struct and batch.value.is_json_object):
+    if batch.has_rows or len(batch) < _ROWS_MIN or not (batch.value.is_struct and batch.value.is_json_object):
         return None
     columns = []
     for field in batch.value.fields:

@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.core.protocol.partitioner import cached_partition_of, partition_of
+from moldau.core.protocol.partitioner import cached_hashes, partition_of
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_columns
 from moldau.streams.columnar.kernel_loading import load_kernels
@@ -28,6 +28,7 @@ _LIKE_NULL = re.compile(rb"\\+N")
 _SEED = np.uint32(0x9747B28C)
 _M = np.uint32(0x5BD1E995)
 _ESCAPED = r'["\\\x00-\x1f]'  # the characters that JSON must escape
+_TEXTS = frozenset({pl.String, pl.Binary})
 _LOOKUP_ROWS = 4096
 _KEYS_MIN = 64  # With fewer keys than this, processing them one by one is faster.
 # Smaller batches look up the hashes of short keys in a cache, because live input repeats its keys in each stage and in
@@ -39,7 +40,9 @@ def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
     """Return the record key of one group. `nulls` says whether null values form a group."""
     if not nulls or len(values) > 1:
         return key_of(values)
-    return NULL_GROUP if values[0] is None else _escaped(key_of(values))
+    if (value := values[0]) is None:
+        return NULL_GROUP
+    return value.encode() if type(value) is str and "\\" not in value else _escaped(key_of(values))
 
 
 def plain_key(key: bytes) -> bytes | None:
@@ -58,7 +61,7 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
     if not nulls:
         return keys
     if groups.width == 1:
-        if groups.dtypes[0] in (pl.String, pl.Binary) and _may_look_like_null(keys):
+        if type(groups.dtypes[0]) in _TEXTS and _may_look_like_null(keys):
             keys = pl.Series([key and _escaped(key) for key in keys], dtype=pl.Binary)
         return keys.fill_null(NULL_GROUP) if keys.null_count() else keys
     if not keys.null_count():
@@ -78,7 +81,7 @@ def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     """Return the record key of each row, or null for a row that contains a null."""
     if groups.width == 1:
         column = groups.to_series()
-        if isinstance(column.dtype, pl.String | pl.Binary):
+        if type(column.dtype) in _TEXTS:
             return column.cast(pl.Binary)
         if isinstance(column.dtype, pl.Int64):
             return integer_keys(column)
@@ -148,9 +151,7 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     if partitions == 1:
         return result
     if len(keys) < _CACHED_BATCH_KEYS:
-        listed = keys.to_list()
-        by_key = {key: cached_partition_of(key, partitions) for key in set(listed)}
-        return np.fromiter(map(by_key.__getitem__, listed), np.int64, len(listed))
+        return (np.array(cached_hashes(keys.to_list()), np.int64) & 0x7FFF_FFFF) % partitions
     data, begins, sizes = spans_of(keys)
     if (kernels := load_kernels("span_kernels")) is not None:
         kernels.murmur2(data, begins, sizes, int(_SEED), int(_M), result)

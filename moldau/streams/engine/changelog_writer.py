@@ -22,8 +22,8 @@ class ChangelogWriter:
     write_one: RecordWriter
     write_changes: BulkChangeWriter | None
 
-    def write(self, keys: ByteStrings, values: ByteStrings, reached: OffsetCallback | None) -> None:
-        """Write a record for each key. `reached` is called with the offset of the last record."""
+    def write(self, keys: ByteStrings, values: ByteStrings, reached: OffsetCallback | None) -> int:
+        """Write a record for each key, and return their number. `reached` gets the offset of the last record."""
         count = count_of(keys)
         written = 0
         if count and self.write_changes:
@@ -34,3 +34,4 @@ class ChangelogWriter:
             for at in range(written, count):
                 callback = reached if at == count - 1 else None
                 self.write_one(self.topic, keys[at], values[at], None, self.partition, None, callback)
+        return count

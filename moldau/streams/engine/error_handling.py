@@ -26,7 +26,7 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS
 from moldau.serialization.copy_origin import OriginMarker
-from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
+from moldau.streams.columnar.batch import CHANGE, ORIGIN, ColumnBatch
 from moldau.streams.columnar.column_calls import ExpressionError, failure_reasons
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.serde import Broken
@@ -195,21 +195,30 @@ class DroppedRecords:
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
+        self._unmarked: list[pl.DataFrame] = []
         self._old_values: Places | None = None
         # Failures are ignored for the retractions at these indexes. The results to retract are read from a store, so
         # they need not be computed again.
         self.replaced: set[int] = set()
 
-    def mark_old_values(self, places: Places) -> None:
-        """Mark the records at these indexes as retractions, so that they are not counted as dropped.
+    def mark_old_values(self, frame: pl.DataFrame) -> None:
+        """Mark a frame's retractions, so that they are not counted as dropped. The frame must not be changed in place.
 
         If an original record was dropped, it was counted at that time. Its retraction must not be counted again.
         """
-        self._counted[places] = True
-        self._old_values = places
+        self._unmarked.append(frame)
+
+    def _find_old_values(self) -> None:
+        """Do the work of `mark_old_values`, which is postponed because most batches drop nothing."""
+        for frame in self._unmarked:
+            if CHANGE in frame.columns:
+                self._old_values = frame[ORIGIN].to_numpy().compress(frame[CHANGE].to_numpy() < 0)
+                self._counted[self._old_values] = True
+        self._unmarked.clear()
 
     def count(self, reason: str, places: npt.ArrayLike) -> None:
         """Count the records at these indexes as dropped, and keep a few as examples."""
+        self._find_old_values()
         at = np.unique(np.asarray(places, np.int64))
         at = at[~self._counted[at]]
         self._policy.dropped[reason] += len(at)
@@ -221,6 +230,7 @@ class DroppedRecords:
         """Report the record at index `place` as failed, once. Raise TaskFailed if the stream tolerates no errors."""
         if isinstance(error, StateMismatch):  # A stored row was decoded on demand. The record is not the cause.
             raise error
+        self._find_old_values()
         is_old = self._old_values is not None and place in self._old_values
         if is_old and self._policy.source.tolerant and not isinstance(error, Unwritable):
             return

@@ -34,6 +34,7 @@ from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.state.keyed_store import KeyedStore
 
+_DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN})  # Later steps do not get these.
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
 _EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
 
@@ -74,7 +75,12 @@ class OperatorServices:
                 self.plan.what.name, f"a stored or repartitioned value has another type: {error}"
             ) from None
 
-    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues | None = None) -> None:
+    def emit(
+        self,
+        frame: pl.DataFrame,
+        values: Sequence[Any] | LazyValues | None = None,
+        replaced: Sequence[Any] | None = None,
+    ) -> None:
         """Run the steps after the operator on a frame of its results."""
         if not frame.height:
             return
@@ -83,8 +89,8 @@ class OperatorServices:
         names = frame.columns
         places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if OFFSET in names else None
         times = [] if STREAM_TIME in names else [frame[TIME].alias(STREAM_TIME)]
-        results = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
-        results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)], in_place=True)
+        results = frame if _DROPPED.isdisjoint(names) else drop_columns(frame, *_DROPPED)
+        results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
         if self._passes_future:
             results = self._with_future_marked(results)
         batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
@@ -102,7 +108,7 @@ class OperatorServices:
 
         rejections = DroppedRecords(self._flow.policy, count, original)
         if places is None:
-            self._flow.run(batch, rejections, owners)
+            self._flow.run(batch, rejections, owners, replaced=replaced)
         else:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
             self._flow.run(batch, rejections, owners, (partitions, offsets), topics=places[TOPIC])

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import msgspec
 import polars as pl
 
-from moldau.streams.columnar.binary import count_of
 from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
@@ -154,9 +153,8 @@ class OperatorTask(OperatorServices):
     def write_changes(self) -> bool:
         """Write the store's changes to the changelog, and return whether there were any."""
         keys, values = self.store.take_packed_changes()
-        if not count_of(keys):
+        if not self._changelog.write(keys, values, self._reached):
             return False
-        self._changelog.write(keys, values, self._reached)
         if self._kept is None:
             self._write_checkpoint(is_used=True)
         return True

@@ -20,7 +20,7 @@ from moldau.streams.columnar.batch import (
     STREAM_TIME,
     TIME,
     ColumnBatch,
-    internal_columns,
+    field_columns,
 )
 from moldau.streams.columnar.binary import are_null
 from moldau.streams.columnar.column_reader import ColumnReader
@@ -44,6 +44,7 @@ from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, MapNode, TopologyNode
 from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.error_handling import (
     NULL_KEY,
@@ -113,6 +114,7 @@ class ShuffleWriter:
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
         self._marks_canonical = type(node) is CurrentJoinNode and self._check is None
+        self._has_one_encoding = _has_one_encoding(value)
         self._new: list[tuple[pl.DataFrame, Owners]] = []  # rows, with their senders
         self._new_bytes = 0
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
@@ -140,7 +142,7 @@ class ShuffleWriter:
             return
         batches = [batch] if self._combiner is None else self._combiner.combine(batch)
         for frame in (frame for piece in batches for frame in rejections.attempt(piece, self._rows)):
-            if frame[GROUP_KEY].null_count() and not self._what.keeps_null_keys:
+            if not self._what.keeps_null_keys and frame[GROUP_KEY].null_count():
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
                 frame = frame.drop_nulls(GROUP_KEY)
             if frame[STREAM_TIME].max() == FUTURE:
@@ -192,11 +194,14 @@ class ShuffleWriter:
         frame = batch.with_fields(self._fields)
         keys = group_keys(frame_of(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
-        if self._marks_canonical and (values := json_column(batch)) is not None:
+        values = json_column(batch) if self._marks_canonical else None
+        if values is None and self._marks_canonical and self._has_one_encoding:
+            values = self._encode(batch.selected())
+        if values is not None:
             added += values.alias(VALUE), constant_column(CANONICAL, True, pl.Boolean, len(values))
         elif self._sent_fields is None:
             added.append(self._values(batch).alias(VALUE))
-        sent = drop_columns(frame, ROW, *set(frame.columns).difference(internal_columns(frame)))
+        sent = drop_columns(frame, ROW, *field_columns(frame))
         return set_columns(sent, [*map(frame.get_column, self._sent_fields or ()), *added])
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
@@ -280,6 +285,12 @@ def _tells_senders_apart(node: TopologyNode) -> bool:
     return not isinstance(node, _IGNORE_SENDERS) and combination_of(node) is None
 
 
+def _has_one_encoding(value: ValueType) -> bool:
+    """Return whether decoding and encoding a value again cannot change its bytes, as it does for an int in a float."""
+    is_simple = set(value.schema.values()) <= {FieldType.INT, FieldType.STR, FieldType.BOOL}
+    return is_simple and value.is_struct and not hasattr(value.type, "__post_init__")
+
+
 def _are_small(values: pl.Series) -> bool:
     """Return whether each value fits into a chunk."""
     return values.estimated_size() <= CHUNK_BYTES or (values.bin.size() <= CHUNK_BYTES).all()
@@ -300,7 +311,7 @@ def _has_user_values(plan: InputPlan) -> bool:
 
 def _with_tombstones(serde: ValueSerde, values: Sequence[Any]) -> pl.Series:
     """Encode values into a column. A table's tombstones, which are None, stay null."""
-    if not any(value is None for value in values):
+    if type(None) not in map(type, values):
         return serde.encode_column(values)
     return pl.Series([None if value is None else serde.encode(value) for value in values], dtype=pl.Binary)
 

@@ -120,8 +120,8 @@ class StepRunner:
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Run the steps after `step` on its output `batch`."""
-        if step.is_updating and CHANGE in batch.frame.columns:
-            rejections.mark_old_values(batch.frame[ORIGIN].to_numpy().compress(batch.frame[CHANGE].to_numpy() < 0))
+        if step.is_updating:
+            rejections.mark_old_values(batch.frame)
         if self.sent and not isinstance(step.what, JoinNode):
             self._run_with_sent_results(step, batch, rejections)
         else:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from operator import attrgetter
-from typing import Protocol
+from typing import Any, Protocol
 
 import numpy as np
 import polars as pl
@@ -26,7 +26,7 @@ from moldau.streams.columnar.batch import (
     TIME,
     ColumnBatch,
 )
-from moldau.streams.columnar.frames import array_column, constant_column
+from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_column
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.topology import AggregationNode, Step
 from moldau.streams.dsl.windows import Hopping
@@ -47,6 +47,7 @@ from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, Timestamps
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.operators.combinations import combination_of
 from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.changelog import Changelog
 
@@ -97,6 +98,8 @@ class Subtopology:
         self.shuffles: list[ShuffleWriter] = []
         self._progress: dict[int, TimeProgress] = {}  # the progress from which each frontier was computed
         self._newest: dict[int, int] = {}  # the highest stream time in the first step's output; empty for sources
+        combination = combination_of(root.what)
+        self._has_result_times = bool(flow_name(root)) and (combination is None or combination.has_event_time)
         self._has_joins = False
         self._targets: dict[Step, Target] = {}
         self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`
@@ -135,21 +138,23 @@ class Subtopology:
         owners: Owners,
         places: tuple[Timestamps, Timestamps] | None = None,
         topics: pl.Series | None = None,
+        replaced: Sequence[Any] | None = None,
     ) -> None:
         """Run the steps on a batch that the first (root) step has produced.
 
         `owners` has the partition of the task to which each input record belongs. `places` and `topics` say where each
         was first read. The batch's column ORIGIN holds indexes into all three. An offset of -1 is unknown. Without
         `places`, all offsets are unknown. Without `topics`, all records are from `policy.source.topic`.
+        `replaced` is described in `OperatorContext.emit`.
         """
         self._places = places or (np.full(len(batch), -1),) * 2
         self._has_places = places is not None
         self._topics = topics
-        if flow_name(self.root):
+        if self._has_result_times:
             self._note_newest(batch.frame[STREAM_TIME].to_numpy(), owners_of(batch.frame, owners))
         self.runner.owners = owners
         if self.runner.output is not None:
-            self.runner.output.changed(self.root, batch, owners)
+            self.runner.output.changed(self.root, batch, owners, replaced)
         self.runner.run(self.root, batch, rejections)
 
     def _note_newest(self, times: Timestamps, owners: Owners) -> None:
@@ -170,6 +175,8 @@ class Subtopology:
             self._advance_frontiers(progress)
         for sent in self.runner.sent.values():
             sent.commit(progress)
+        if not self._targets:
+            return
         without_clock = progress
         if set(map(_READ_MS, progress.values())) - {UNKNOWN}:
             without_clock = {partition: TimeProgress(*time[:4]) for partition, time in progress.items()}
@@ -245,10 +252,11 @@ class Subtopology:
 
     def _provenance(self, origins: Places) -> list[pl.Series]:
         """Return the topic, partition and offset columns for the input records at these indexes."""
+        unknown = _few_unknown_places if len(origins) < QUERY_ROWS else _unknown_places
+        if not self._has_places and self._topics is None:
+            return unknown(self.policy.source.topic, len(origins))
         default = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
         topics = default if self._topics is None else self._topics[origins].alias(TOPIC)
-        if not self._has_places:
-            return [topics, *(constant_column(name, -1, pl.Int64, len(origins)) for name in (PARTITION, OFFSET))]
         partitions, offsets = (column[origins] for column in self._places)
         return [topics, array_column(PARTITION, partitions), array_column(OFFSET, offsets)]
 
@@ -270,3 +278,12 @@ class Subtopology:
             with suppress(Exception):
                 return compute()
         return compute(separate=True)
+
+
+def _unknown_places(topic: str, count: int) -> list[pl.Series]:
+    """Return the topic, partition and offset columns for records that were not read from a topic."""
+    topics = constant_column(TOPIC, topic, pl.String, count)
+    return [topics, *(constant_column(name, -1, pl.Int64, count) for name in (PARTITION, OFFSET))]
+
+
+_few_unknown_places = lru_cache(256)(_unknown_places)

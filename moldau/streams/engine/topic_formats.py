@@ -62,6 +62,7 @@ class TopicFormats:
         self._renamed = RenamedFields("moldau.streams", "declare both names in the class, each with a default")
         self._plan = plan
         self.topic_exists: Callable[[str], bool] = lambda _: True  # a worker replaces this with a real check
+        self._json_columns: dict[SinkNode, list[str]] = {}
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}
         self._key_encoders: dict[tuple[str, str, Any], KeyEncoder] = {}
@@ -128,8 +129,10 @@ class TopicFormats:
 
     def json_columns(self, sink: SinkNode) -> list[str]:
         """Return the columns and paths that have SQL's type JSON, if the sink writes them as nested JSON."""
-        rows = row_format(self._sinks[sink].type) if sink.format == JSON else None
-        return [] if rows is None else rows.json_fields()
+        if sink not in self._json_columns:
+            rows = row_format(self._sinks[sink].type) if sink.format == JSON else None
+            self._json_columns[sink] = [] if rows is None else rows.json_fields()
+        return self._json_columns[sink]
 
     def new_encoder(self, topic: str, form: str, value: ValueType, *, is_key: bool = False) -> ValueEncoder:
         """Create a function that encodes values of this type for a topic, in the format `form`."""

@@ -23,7 +23,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
     deferred_values,
-    internal_columns,
+    field_columns,
     row_metadata,
     row_numbers,
     with_keys,
@@ -112,6 +112,8 @@ class Evaluator:
         A field that is passed on is copied from the batch's polars column. If the column would lose information, the
         field is read from the record's original value instead.
         """
+        if what.passed and not (what.computed or what.extends) and (projected := batch.projected(what.passed, value)):
+            return projected
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
         # Assemble the frame from its columns. A polars query is ten times slower for fields that only pass through.
@@ -180,9 +182,9 @@ def attempted(batch: ColumnBatch, rejections: DroppedRecords, compute: Callable[
 
     Unlike `DroppedRecords.attempt`, this keeps the old and the new value of each update in the same batch.
     """
-    if CHANGE not in batch.frame.columns:
-        return rejections.attempt(batch, compute)
     columns = batch.frame.columns
+    if CHANGE not in columns:
+        return rejections.attempt(batch, compute)
     pieces = list(rejections.attempt(batch, lambda piece: (piece.frame, compute(piece))))
     if len(pieces) < 2:
         return (result for _, result in pieces)
@@ -340,7 +342,7 @@ def _results(
 
 def _without_fields(frame: pl.DataFrame) -> pl.DataFrame:
     """Return the internal columns of a frame."""
-    return drop_columns(frame, *set(frame.columns).difference(internal_columns(frame)))
+    return drop_columns(frame, *field_columns(frame))
 
 
 def _succeeded(batch: ColumnBatch, outcomes: list[Any]) -> tuple[pl.DataFrame, list[Any]]:

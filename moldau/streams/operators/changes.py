@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from itertools import chain
 from operator import itemgetter
 from typing import Any
 
@@ -63,15 +64,21 @@ class RowChanges:
             frame, rows = self._listed_records(changes)
             self._context.emit(frame, decode(rows))
 
+    def emit_new_rows(self, keys: Sequence[bytes], time: int, olds: Sequence[Any], news: Sequence[Any]) -> None:
+        """Emit inserts and updates of distinct keys without their old rows, for a table that `feeds_only_topics`."""
+        frame = frame_of([pl.Series(KEY, keys, pl.Binary), constant_column(TIME, time, pl.Int64, len(keys))])
+        self._context.emit(frame, news, olds)
+
     def emit_encoded(self, changes: Sequence[Change], encoded: EncodedRows) -> None:
         """Do the same as `emit_stored` for a list of changes."""
         if self.metadata_parts or 2 * len(changes) >= ROWS_MIN:
             self.emit_stored(change_columns(changes), encoded)
             return
-        plain = self._plain_row
-        changes = [
-            (key, time, plain(old), plain(new), headers) for key, time, old, new, headers in changes if old != new
-        ]
+        changes = [change for change in changes if change[2] != change[3]]
+        stored = list(filter(None, chain(map(itemgetter(2), changes), map(itemgetter(3), changes))))
+        if set(map(itemgetter(0), stored)) != {ord("{")}:  # An object is not null, and has no metadata before it.
+            plain = self._plain_row
+            changes = [(key, time, plain(old), plain(new), headers) for key, time, old, new, headers in changes]
         if changes:
             frame, rows = self._listed_records(changes)
             self._context.emit(frame, deferred_values(lambda: encoded.decode(rows), len(rows)))

@@ -89,12 +89,20 @@ class OperatorContext(Protocol):
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """Decode the VALUE column of an input frame."""
 
-    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues | None = None) -> None:
+    def emit(
+        self,
+        frame: pl.DataFrame,
+        values: Sequence[Any] | LazyValues | None = None,
+        replaced: Sequence[Any] | None = None,
+    ) -> None:
         """Pass records to the following steps.
 
         `frame` needs KEY and TIME. Without `values`, it also needs a column for each field. CHANGE and STREAM_TIME are
         optional; STREAM_TIME defaults to TIME, so that the record is not late. TOPIC, PARTITION and OFFSET, if present,
         are used in error messages.
+
+        A table that `feeds_only_topics` may omit the old rows of updates. `replaced` then has each record's old row,
+        or None. No key may occur twice.
         """
 
     def retract_held(self, frame: pl.DataFrame) -> None:

@@ -69,7 +69,7 @@ class MemoryBudget:
     @property
     def buffer_bytes(self) -> int:
         """The memory that each store may use to speed up its writes."""
-        return self.limit_bytes // _BUFFER_SHARE // max(len(self._stores), 1)
+        return self.limit_bytes // _BUFFER_SHARE // (len(self._stores) or 1)
 
     def add(self, store: Spillable) -> None:
         self._stores[store] = 0

@@ -26,6 +26,7 @@ class RoutedStore:
         self.changed: set[int] = set()  # the partitions that were written to; the caller empties this set
         self._stores = stores
         self._owner = owner
+        self._last_read: dict[bytes, int] = {}  # the partitions of the keys of `get_many`, which are often written next
         self._first = next(iter(stores.values()))
         self.view = self._first.view  # Queries read the partitions' own stores instead.
 
@@ -48,8 +49,10 @@ class RoutedStore:
         return self._reading(key).get(key)
 
     def get_many(self, keys: Iterable[bytes], prefix: bytes = b"") -> list[bytes | None]:
-        names = [prefix + key for key in keys]
-        return [self._stores[at].get(name) for at, name in zip(self._partitions_of(names), names, strict=True)]
+        names = list(map(prefix.__add__, keys) if prefix else keys)
+        partitions = self._partitions_of(names)
+        self._last_read = dict(zip(names, partitions, strict=True))
+        return list(map(KeyedStore.get, map(self._stores.__getitem__, partitions), names))
 
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         return spans_of_list(self.get_many(keys.to_list(), prefix))
@@ -63,11 +66,17 @@ class RoutedStore:
     put = delete = put_or_delete
 
     def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
-        names = [prefix + key for key in keys]
-        partitions = self._partitions_of(names)
+        names = list(map(prefix.__add__, keys) if prefix else keys)
+        try:
+            partitions = list(map(self._last_read.__getitem__, names))
+        except KeyError:
+            partitions = self._partitions_of(names)
         self.changed.update(partitions)
         for at, name, value in zip(partitions, names, values, strict=True):
-            self._stores[at].put_or_delete(name, value)
+            if value is None:
+                self._stores[at].delete(name)
+            else:
+                self._stores[at].put(name, value)
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         self.put_many(keys.to_list(), values.to_list(), prefix)

@@ -81,7 +81,7 @@ class RowIndex:
         listed = keys.to_list()
         distinct = dict.fromkeys(listed)
         pages = dict(zip(distinct, self._store.get_many(distinct, self._prefixes[0]), strict=True))
-        decoded = {key: list(page_rows(page)) for key, page in pages.items() if page}
+        decoded = {key: page_rows(page) for key, page in pages.items() if page}
         if found := [(at, row, count) for at, key in enumerate(listed) for row, count in decoded.get(key, ())]:
             owners, rows, counts = zip(*found, strict=True)
             yield np.array(owners, np.int64), binary(rows), np.array(counts, np.int64)

@@ -5,7 +5,6 @@ A page has the format of `columnar.binary.pack`, with one integer per item: the 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from struct import Struct
 from typing import NamedTuple
 
@@ -17,6 +16,9 @@ from moldau.streams.columnar.records import Numbers, ValueSpans
 
 _LENGTH = Struct(">i")
 _HEAD = Struct("<iq")  # the size of a row, and its count
+_FIRST_HEAD = _LENGTH.size
+_HEAD_BYTES = _HEAD.size
+_ABSENT = 0, 0, 0
 EMPTY_PAGE = _LENGTH.pack(0)  # This page is never stored.
 KERNEL_ROWS = 64  # Fewer changes than this are not worth loading the compiled code.
 
@@ -72,40 +74,44 @@ def page_length(page: bytes) -> int:
     return length
 
 
-def page_rows(page: bytes) -> Iterator[tuple[bytes, int]]:
-    """Yield each row of a page with its count."""
-    begin = _LENGTH.size + page_length(page) * _HEAD.size
-    for size, count in _HEAD.iter_unpack(page[_LENGTH.size : begin]):
-        yield page[begin : begin + size], count
+def page_rows(page: bytes) -> list[tuple[bytes, int]]:
+    """Return each row of a page with its count."""
+    begin = _FIRST_HEAD + _LENGTH.unpack_from(page)[0] * _HEAD_BYTES
+    rows = []
+    for size, count in _HEAD.iter_unpack(page[_FIRST_HEAD:begin]):
+        rows.append((page[begin : begin + size], count))
         begin += size
+    return rows
 
 
 def edited_page(page: bytes, row: bytes, added: int, most: int) -> tuple[bytes, int]:
     """Add to a row's count, which stays between 0 and `most`. Return the new page and the row's earlier count."""
-    length = page_length(page)
-    heads_end = _LENGTH.size + length * _HEAD.size
-    heads, rows = page[_LENGTH.size : heads_end], page[heads_end:]
-    head, begin, before = _find(heads, rows, row)
-    after = min(max(before + added, 0), most)
+    (length,) = _LENGTH.unpack_from(page)
+    heads_end = _FIRST_HEAD + length * _HEAD_BYTES
+    head, begin, before = _find(page, heads_end, row) if row in page else _ABSENT
+    after = before + added
+    if not 0 <= after <= most:
+        after = 0 if after < 0 else most
     if after == before:
         return page, before
+    next_head = head + _HEAD_BYTES
     if not before:
-        parts = [_LENGTH.pack(length + 1), heads, _HEAD.pack(len(row), after), rows, row]
+        new_head = _HEAD.pack(len(row), after)
+        parts = [_LENGTH.pack(length + 1), page[_FIRST_HEAD:heads_end], new_head, page[heads_end:], row]
     elif after:
-        parts = [_LENGTH.pack(length), heads[:head], _HEAD.pack(len(row), after), heads[head + _HEAD.size :], rows]
+        parts = [page[:head], _HEAD.pack(len(row), after), page[next_head:]]
     else:
-        rows = rows[:begin] + rows[begin + len(row) :]
-        parts = [_LENGTH.pack(length - 1), heads[:head], heads[head + _HEAD.size :], rows]
+        parts = [_LENGTH.pack(length - 1), page[_FIRST_HEAD:head], page[next_head:begin], page[begin + len(row) :]]
     return b"".join(parts), before
 
 
-def _find(heads: bytes, rows: bytes, row: bytes) -> tuple[int, int, int]:
-    """Return a row's positions in `heads` and in `rows`, and its count. The count of an absent row is 0."""
+def _find(page: bytes, heads_end: int, row: bytes) -> tuple[int, int, int]:
+    """Return the positions of a row's head and of its bytes in a page, and its count. An absent row has the count 0."""
     # The first occurrence of these bytes is only a lower bound, because it may lie inside other rows.
-    if (earliest := rows.find(row)) >= 0:
-        begin = 0
-        for index, (size, count) in enumerate(_HEAD.iter_unpack(heads)):
-            if begin >= earliest and rows[begin : begin + size] == row:
-                return index * _HEAD.size, begin, count
-            begin += size
-    return 0, 0, 0
+    earliest = page.find(row, heads_end)
+    begin = heads_end
+    for index, (size, count) in enumerate(_HEAD.iter_unpack(page[_FIRST_HEAD:heads_end])):
+        if begin >= earliest and page[begin : begin + size] == row:
+            return _FIRST_HEAD + index * _HEAD_BYTES, begin, count
+        begin += size
+    return _ABSENT

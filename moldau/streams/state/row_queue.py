@@ -103,7 +103,7 @@ class RowQueue:
         frames = []
         stored = map(self._chunk, range(self._at.end_chunk - self._at.first_chunk))
         for frame in chain(stored, self._new):
-            frames.append(frame[:rows])
+            frames.append(frame.clone() if frame.height <= rows else frame[:rows])
             rows -= frame.height
             size -= int(frame.estimated_size())
             if rows <= 0 or size <= 0:

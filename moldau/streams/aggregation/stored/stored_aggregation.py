@@ -14,7 +14,7 @@ from typing import Any, cast
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.elements import SIGN
+from moldau.streams.aggregation.elements import SIGN, GroupedRows
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
 from moldau.streams.aggregation.stored.stored_groups import (
     WINDOW,
@@ -36,6 +36,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
     concat_rows,
+    deferred_values,
     numbered_batch,
     row_numbers,
 )
@@ -45,6 +46,7 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
+from moldau.streams.engine.outputs.net_changes import feeds_only_topics
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
@@ -72,6 +74,7 @@ class StoredAggregation(QueryableOperator):
         # An unchanged row has an unchanged result, unless the result reads the store or calls the user's code.
         algorithms = {aggregate.traits.algorithm for aggregate in what.aggregates.values()}
         self._skips_same_rows = self._skips_same and not algorithms & {Algorithm.COLLECT, Algorithm.ACCUMULATOR}
+        self._omits_old_rows = self._skips_same and what.group.window is None and feeds_only_topics(context.plan.step)
         self._new: list[tuple[Sender, pl.DataFrame]] = []
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # each group's result before and after this commit
         self._windows: StoredWindows | None = None
@@ -125,9 +128,10 @@ class StoredAggregation(QueryableOperator):
     def _add_initial_row(self) -> None:
         """Create the result row of a global aggregate that has no records yet."""
         self._needs_initial_row = False
-        total = GroupChange(group_id(0, TOTAL.encode()), 0, (TOTAL,), 0, UNKNOWN)
+        total = GroupChange(group_id(0, TOTAL.encode()), 0, 0, UNKNOWN)
         if self._groups.get(total.group) is None:
-            self._update(self._groups.prepare_changes([total], [{} for _ in self._what.aggregates]), None)
+            batch = self._groups.prepare_changes([total], [{} for _ in self._what.aggregates], lambda: [(TOTAL,)])
+            self._update(batch, None)
 
     # Queries.
 
@@ -163,8 +167,10 @@ class StoredAggregation(QueryableOperator):
         new, self._new = self._new, []
         frame = concat_rows([rows for _, rows in new])
         kinds = frame[CHANGE].to_numpy() if CHANGE in frame.columns else np.ones(frame.height, np.int8)
-        frame = set_columns(frame, [pl.Series(SIGN, np.sign(kinds, dtype=np.int64))])
+        frame = frame.hstack([pl.Series(SIGN, np.sign(kinds, dtype=np.int64))])
         if not self._node.becomes_final:
+            if self._groups.has_only_sums:
+                return frame
             final_at = NEVER if self._node.takes_retractions else None
             return set_columns(frame, [constant_column(FINAL_AT, final_at, pl.Int64, frame.height)])
         shown = [progress.senders.get(sender, TimeProgress()).shown for sender, _ in new]
@@ -213,14 +219,15 @@ class StoredAggregation(QueryableOperator):
         """Aggregate rows into their groups. If that raises, find and report the failing rows and apply the rest."""
         values = self._context.values(0, frame) if self._what.fields is None else ()
         try:
-            groups, rows, firsts = self._groups.grouped(self._batch(frame, values), self._by)
+            groups, rows = self._groups.grouped(self._batch(frame, values), self._by)
             changes = self._groups.changes(rows)
         except RECORD_ERRORS as error:
             self._bisect(frame, expires_ms, error)
             return
-        for record, changed in self._by_record(groups, firsts):
+        cells = deferred_values(partial(self._groups.cells, rows), len(groups))
+        for record, changed in self._by_record(groups, rows):
             try:
-                batch = self._groups.prepare_changes(changed, changes)
+                batch = self._groups.prepare_changes(changed, changes, cells)
             except RECORD_ERRORS as error:
                 self._bisect(frame if record is None else frame.filter(pl.col(_RECORD) == record), expires_ms, error)
                 continue
@@ -229,15 +236,16 @@ class StoredAggregation(QueryableOperator):
                 self._emit_changed()
 
     def _by_record(
-        self, groups: list[GroupChange], firsts: pl.DataFrame
+        self, groups: list[GroupChange], rows: GroupedRows
     ) -> Iterator[tuple[int | None, list[GroupChange]]]:
-        """Yield (record number, changes to groups) for each input record. `firsts` has a row for each change.
+        """Yield (record number, changes to groups) for each input record.
 
         If the table does not emit a result per record, yield a single pair: None and all changes.
         """
         if not self._group.emits_each:
             return iter([(None, groups)])
-        records = firsts[_RECORD].to_list()
+        assert rows.groups is not None
+        records = rows.frame[_RECORD].to_numpy()[rows.groups.firsts].tolist()
         return ((record, list(changes)) for record, changes in groupby(groups, lambda change: records[change.number]))
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> None:
@@ -267,7 +275,10 @@ class StoredAggregation(QueryableOperator):
 
     def _batch(self, frame: pl.DataFrame, rows: Sequence[Any]) -> ColumnBatch:
         """Return the rows with the columns that the aggregates read. A row is repeated for each of its windows."""
-        batch = numbered_batch(frame, self._what.of, rows)
+        if self._groups.has_only_sums and self._what.fields is not None:
+            batch = ColumnBatch(frame, self._what.of, rows)
+        else:
+            batch = numbered_batch(frame, self._what.of, rows)
         frame = batch.with_fields(self._what.columns)
         return batch.having(frame.explode(WINDOW)) if isinstance(self._group.window, Hopping) else batch
 
@@ -296,6 +307,11 @@ class StoredAggregation(QueryableOperator):
             if not (old == new if self._skips_same else old is None and new is None)
         ]
         self._changed = {}
+        if changed and self._omits_old_rows:
+            groups, olds, news = zip(*changed, strict=True)
+            if type(None) not in map(type, news):
+                self._results.emit_new_rows(list(map(key_of_group, groups)), self._now_ms, olds, news)
+                return
         for window, rows in groupby(changed, lambda row: row[0][:8]):
             self._emit_rows(key_time(window), list(rows))
 

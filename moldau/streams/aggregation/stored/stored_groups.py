@@ -12,7 +12,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, repeat
 from typing import Any, NamedTuple
 
@@ -28,16 +28,18 @@ from moldau.streams.aggregation.tallies import (
     FINAL_AT,
     NEVER,
     CollectTally,
+    CountTally,
     MultisetTally,
     RankingTally,
     RowTally,
+    SumTally,
     TimedCounts,
     create_tally,
 )
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
-from moldau.streams.columnar.grouping import find_groups
+from moldau.streams.columnar.frames import frame_of, select_columns, set_columns, take_columns, take_rows
+from moldau.streams.columnar.grouping import Groups, few_groups, find_groups
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -60,13 +62,12 @@ _decode = msgspec.msgpack.decode
 class GroupChange(msgspec.Struct, gc=False):
     """Summarizes the rows that a batch has for one group.
 
-    `number` is the group's number in the batch, and `cells` holds the values that it is grouped by. `rows` is the
-    number of inserts minus retractions. `final_at` is the watermark after which none of the rows can be retracted.
+    `number` is the group's number in the batch. `rows` is the number of inserts minus retractions. `final_at` is the
+    watermark after which none of the rows can be retracted.
     """
 
     group: bytes
     number: int
-    cells: Sequence[Any]
     rows: int
     final_at: int
 
@@ -105,6 +106,7 @@ class StoredGroups:
         self._row = node.row.type
         self._reduces = what.reduces
         self._becomes_final = node.becomes_final
+        self._takes_retractions = node.takes_retractions
         self._keeps_empty = node.is_total
         self._window = None if what.group.window is None else what.group.fixed_window
         self._kinds = list(what.group.kinds.values())
@@ -129,27 +131,45 @@ class StoredGroups:
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(isinstance(tally, MultisetTally) for tally in self._tallies)
+        # Counts and sums read neither the rows' values nor the columns GROUP and FINAL_AT.
+        self.has_only_sums = all(isinstance(tally, CountTally | SumTally) for tally in self._tallies)
         self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
 
-    def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
-        """Divide a batch into groups of rows that are equal in the columns `by`.
+    def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows]:
+        """Divide a batch into groups of rows that are equal in the columns `by`, of which the first is GROUP_KEY.
 
-        Return a summary of each group's change, the rows with their group numbers, and the keys of each group.
+        Return a summary of each group's change, and the rows with their group numbers.
         """
         frame = batch.frame
-        groups = find_groups(select_columns(frame, by))
-        firsts = take_rows(select_columns(frame, dict.fromkeys([*by, *self._by_fields])), groups.firsts)
+        columns = list(map(frame.get_column, by))
+        groups = few_groups(columns) or find_groups(frame_of(columns))
+        count = len(groups.firsts)
+        firsts = dict(zip(by, take_columns(columns, groups.firsts), strict=True))
         windows = map(time_key, firsts[WINDOW].to_list()) if WINDOW in by else repeat(time_key(0))
         ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY].to_list()))
-        columns = self._by(firsts) or [firsts[GROUP_KEY].cast(pl.String)]
-        cells = zip(*(canonical_column(column).to_list() for column in columns), strict=True)
-        finals, times = np.full(firsts.height, UNKNOWN), frame[FINAL_AT]
+        counts = groups.sums(frame[SIGN].to_numpy()).tolist()
+        changes = list(map(GroupChange, ids, range(count), counts, self._final_times(frame, groups)))
+        if not self.has_only_sums:
+            frame = set_columns(frame, [pl.Series(GROUP, groups.numbers.astype(np.uint32))])
+        return changes, GroupedRows(frame, batch, groups)
+
+    def _final_times(self, frame: pl.DataFrame, groups: Groups) -> Iterable[int]:
+        """Return the highest FINAL_AT of each group."""
+        if not self._becomes_final:
+            return repeat(NEVER if self._takes_retractions else UNKNOWN)
+        finals = np.full(len(groups.firsts), UNKNOWN)
+        times = frame[FINAL_AT]
         if times.null_count() < frame.height:
             times = times.fill_null(UNKNOWN) if times.null_count() else times
             np.maximum.at(finals, groups.numbers, times.to_numpy())
-        counts = groups.sums(frame[SIGN].to_numpy()).tolist()
-        rows = GroupedRows(set_columns(frame, [pl.Series(GROUP, groups.numbers.astype(np.uint32))]), batch, groups)
-        return list(map(GroupChange, ids, range(firsts.height), cells, counts, finals.tolist())), rows, firsts
+        return map(int, finals.tolist())
+
+    def cells(self, rows: GroupedRows) -> list[Sequence[Any]]:
+        """Return the values that each group is grouped by."""
+        assert rows.groups is not None
+        firsts = take_rows(select_columns(rows.frame, dict.fromkeys([GROUP_KEY, *self._by_fields])), rows.groups.firsts)
+        columns = self._by(firsts) or [firsts[GROUP_KEY].cast(pl.String)]
+        return list(zip(*(canonical_column(column).to_list() for column in columns), strict=True))
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
         """Return each aggregate's changes by group number. Raise if a value is too large for the changelog."""
@@ -160,17 +180,23 @@ class StoredGroups:
                 self._limit.check(max(map(len, values), default=0), self._name)
         return changes
 
-    def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
-        """Compute the new rows of the groups without changing the store.
+    def prepare_changes(
+        self,
+        groups: Sequence[GroupChange],
+        changes: list[Mapping[int, Any]],
+        cells: Callable[[], Sequence[Sequence[Any]]],
+    ) -> PreparedBatch:
+        """Compute the new rows of the groups without changing the store. `cells` is needed only for new groups.
 
         All errors from bad records are raised here or in the method `changes`. The later call of `apply` therefore
         cannot fail halfway through a batch.
         """
         stored = self._store.get_many([delta.group for delta in groups], _GROUP)
         old = [None if data is None else self._decode(data) for data in stored]
+        new_cells = cells() if None in stored else ()
         empty = [None] * len(self._tallies)
         new: list[list[Any]] = [
-            [_encode(delta.cells), delta.rows, delta.final_at, *empty]
+            [_encode(new_cells[delta.number]), delta.rows, delta.final_at, *empty]
             if row is None
             else [row[0], row[1] + delta.rows, max(row[2], delta.final_at), *row[_STATES:]]
             for delta, row in zip(groups, old, strict=True)

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import polars as pl
 from msgspec.msgpack import encode
 
-from moldau.streams.columnar.batch import CHANGE, KEY, ROW_KEY, ColumnBatch
+from moldau.streams.columnar.batch import CHANGE, KEY, ROW_KEY, ChangeKind, ColumnBatch
 from moldau.streams.columnar.binary import last_indexes
 from moldau.streams.columnar.frames import cells, take_rows
 from moldau.streams.columnar.serde import ValueSerde
@@ -27,6 +27,7 @@ from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, calls_f
 from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords, ErrorPolicy, Headers, OriginalRecord
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.outputs.held_rows import HeldRecord, HeldRow, HeldRows
+from moldau.streams.engine.outputs.net_changes import has_only_net_changes
 from moldau.streams.engine.owners import Owners, owners_of, split_batch
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.sink_writer import SinkWriter
@@ -55,7 +56,7 @@ class TableOutput:
         self._sinks = sinks
         self._policy = policy
         self._new_store = new_store
-        self._changes: list[tuple[ColumnBatch, Owners]] = []
+        self._changes: list[tuple[ColumnBatch, Owners, Sequence[Any] | None]] = []
         self._writes: list[_Write] = []
         self._sink_steps = {
             step.what: step for _, step in steps([table]) if isinstance(step.what, SinkNode | RouteNode)
@@ -64,7 +65,9 @@ class TableOutput:
         self._may_repeat = isinstance(table.what, OverNode) or bool(group and group.ttl_ms)
         # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
         views = (step for _, step in steps([table]) if isinstance(step.what, DirectViewNode))
-        self._compared = next((view for view in views if view.label == table.label), table)
+        self._compared = next(
+            (view for view in views if view.label == table.label and not has_only_net_changes(view)), table
+        )
         self._has_old_rows = not isinstance(self._compared.what, AggregationNode)
         # A captured table writes each of its changes, and rows that share a key must not replace each other.
         self._keeps_all = isinstance(table.what, CapturedRowsNode | OutputKeysNode)
@@ -75,10 +78,13 @@ class TableOutput:
     def has_work(self) -> bool:
         return bool(self._changes or self._writes or self.held)
 
-    def changed(self, step: Step, batch: ColumnBatch, owners: Owners) -> None:
-        """Note changes that the table or its direct view has emitted, before later steps run on them."""
+    def changed(self, step: Step, batch: ColumnBatch, owners: Owners, replaced: Sequence[Any] | None = None) -> None:
+        """Note changes that the table or its direct view has emitted, before later steps run on them.
+
+        If the batch omits the old rows of updates, `replaced` has the old row of each record, or None.
+        """
         if step is self._compared and not self._keeps_all:
-            self._changes.append((batch, owners))
+            self._changes.append((batch, owners, replaced))
 
     def retract(self, frame: pl.DataFrame, owners: Owners) -> None:
         """Remove the held records of the re-keyed rows that `frame` retracts."""
@@ -148,10 +154,19 @@ class TableOutput:
     def _take_changes(self) -> Iterator[tuple[_RowId, int, bytes | None]]:
         """Yield the id, the `ChangeKind` and the digest of each row that the table has emitted in this commit."""
         changes, self._changes = self._changes, []
-        for batch, owners in changes:
-            partitions = np.broadcast_to(owners_of(batch.frame, owners), len(batch)).tolist()
-            rows = zip(partitions, batch.keys(), cells(batch.frame, CHANGE, 1), self._digests(batch), strict=False)
-            yield from (((partition, key), kind, value) for partition, key, kind, value in rows if key is not None)
+        for batch, owners, replaced in changes:
+            if replaced is not None:
+                updates = take_rows(batch.frame, np.flatnonzero([row is not None for row in replaced]))
+                kinds = repeat(ChangeKind.UPDATE_BEFORE)
+                yield from self._described(ColumnBatch(updates, batch.value, replaced), owners, kinds)
+            yield from self._described(batch, owners, cells(batch.frame, CHANGE, 1))
+
+    def _described(
+        self, batch: ColumnBatch, owners: Owners, kinds: Iterable[int]
+    ) -> Iterator[tuple[_RowId, int, bytes | None]]:
+        partitions = np.broadcast_to(owners_of(batch.frame, owners), len(batch)).tolist()
+        rows = zip(partitions, batch.keys(), kinds, self._digests(batch), strict=False)
+        return (((partition, key), kind, value) for partition, key, kind, value in rows if key is not None)
 
     def _digests(self, batch: ColumnBatch) -> Iterable[bytes | None]:
         if self._has_old_rows and self._compares_values:

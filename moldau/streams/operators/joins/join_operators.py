@@ -97,9 +97,11 @@ class CurrentJoin(_JoinOperator):
         keys, rows = frame[GROUP_KEY], frame[VALUE]
         if CANONICAL not in frame.columns or frame[CANONICAL].null_count():
             rows = self._results.output.sides[side].canonical(rows)
-        places, counts = summed(signs(frame), keys, rows)
-        changes = Changes(taken(keys, places), taken(rows, places), counts)
-        if (is_null := are_null(changes.keys)).any():
+        places, counts = summed(signs(frame), rows, keys)
+        keys, rows = take_columns([keys, rows], places)
+        changes = Changes(keys, rows, counts)
+        if keys.null_count():
+            is_null = are_null(keys)
             self._join.emit_alone(side, changes.taken(is_null.nonzero()[0]), np.zeros(is_null.sum(), np.bool_))
             changes, places = changes.taken((~is_null).nonzero()[0]), places[~is_null]
 

@@ -171,8 +171,8 @@ class JoinedTable(StoredTable):
         for key, old, new in zip(keys, olds, news, strict=True):
             if old == new:
                 continue
-            has_new = self._is_result(new)
-            if self._is_result(old):
+            has_new = None not in new or self._is_result(new)
+            if None not in old or self._is_result(old):
                 records.append((key, _UPDATE_BEFORE if has_new else _DELETE, *old))
             if has_new:
                 records.append((key, _INSERT, *new))

@@ -11,7 +11,7 @@ import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows, joined_values
-from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, stacked, take_columns
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, take_columns
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.values.schema import ValueType
@@ -96,7 +96,7 @@ class Results:
         inputs = context.plan.inputs
         self.output = JoinOutput(context, combine, (inputs[LEFT].step.value, inputs[RIGHT].step.value))
         self._single: list[tuple[Any, ...]] = []
-        self._frames: list[pl.DataFrame] = []
+        self._parts: list[tuple[list[pl.Series], Numbers]] = []  # columns of results, and their counts
 
     def add(self, result: Result, count: int) -> None:
         """Buffer `count` copies of a result. A negative count retracts it."""
@@ -106,25 +106,35 @@ class Results:
 
     def extend(self, results: Joined, time: int) -> None:
         """Buffer results that have the same timestamp."""
-        columns = results.lefts.alias("left"), results.rights.alias("right"), results.keys.alias(KEY)
         times = constant_column(TIME, time, pl.Int64, len(results.keys))
-        self._frames.append(frame_of([*columns, times, pl.Series("count", results.counts)]))
-        if sum(map(len, self._frames)) >= BATCH_ROWS:
+        self._parts.append(([results.lefts, results.rights, results.keys.alias(KEY), times], results.counts))
+        if sum(len(counts) for _, counts in self._parts) >= BATCH_ROWS:
             self.flush()
+
+    def _take(self) -> tuple[list[pl.Series], Numbers]:
+        """Remove the buffered results, and return their columns and counts."""
+        parts, self._parts = self._parts, []
+        if self._single:
+            frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*self._single, strict=True), strict=True)), _SCHEMA)
+            self._single = []
+            if frame[HEADERS].null_count() == frame.height:
+                frame = drop_columns(frame, HEADERS)
+            *columns, counts = frame.get_columns()
+            parts.append((columns, counts.to_numpy()))
+        if len(parts) == 1:
+            return parts[0]
+        pieces = zip(*(columns for columns, _ in parts), strict=True)
+        return [pl.concat(piece) for piece in pieces], np.concatenate([counts for _, counts in parts])
 
     def flush(self) -> None:
         """Emit the net changes of a join's results in batches, retractions first."""
-        single, frames, self._single, self._frames = self._single, self._frames, [], []
-        if single:
-            frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*single, strict=True), strict=True)), _SCHEMA)
-            frames.append(drop_columns(frame, HEADERS) if frame[HEADERS].null_count() == frame.height else frame)
-        if not frames:
+        if not (self._single or self._parts):
             return
-        *columns, numbers = stacked(frames).get_columns()
-        firsts, counts = summed(numbers.to_numpy(), *columns)
-        order = np.argsort(counts > 0, kind="stable")
+        columns, numbers = self._take()
+        firsts, counts = summed(numbers, *columns)
+        order = (counts > 0).argsort(kind="stable")
         ends = np.abs(counts[order]).cumsum()
-        for start in range(0, total := ends.max(initial=0), BATCH_ROWS):
+        for start in range(0, total := ends.item(-1) if len(ends) else 0, BATCH_ROWS):
             at = order[ends.searchsorted(np.arange(start, min(start + BATCH_ROWS, total)), "right")]
             lefts, rights, *rest = take_columns(columns, firsts[at])
             kinds = np.where(counts[at] > 0, int(ChangeKind.INSERT), int(ChangeKind.RETRACT)).astype(np.int8)
