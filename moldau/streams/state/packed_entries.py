@@ -1,14 +1,23 @@
 """A hash table of byte strings in a few arrays, which is read and written by column.
 
 A dict needs two Python objects for each entry, and each lookup has several CPU cache misses. This table looks up a
-whole batch at once, so that the cache misses overlap. An entry takes about 40 bytes besides its key and value.
+whole batch at once, so that the cache misses overlap. An entry takes about 18 bytes besides its key and value.
 
 Entries are only appended. A new value of a key is a new entry, and `compact` removes the entries that were replaced.
+
+    data     the key and then the value of each entry, without gaps
+    bounds   the positions in `data` at which each key and each value begins, followed by the end
+    flags    a byte for each entry
+    _slots   the hash table, with linear probing
+
+A used slot is negative. Its low bits are an entry's number, and the other bits come from the key's hash. A free slot is
+0. The slot of a key that `compact` has removed is 1, so that lookups continue after it.
 """
 
 from __future__ import annotations
 
-from struct import Struct
+from array import array
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -20,80 +29,90 @@ from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.growing_array import resized
 
-_LOAD_MAX = 0.65  # the share of the slots that may be in use
-_LOW = (1 << 31) - 1
+DELETED = 1  # The entry marks its key as deleted.
+REPLACED = 2  # A later entry has the same key.
+_REPEATED = 4  # An earlier entry has the same key.
+_USED = -1 << 31  # the sign of a used slot
+
+_LOAD_MAX = 0.65  # the share of the slots that may be occupied
+_NARROW_BYTES_MAX = (1 << 31) - 1  # More data needs bounds of 64 bits.
 _MOVED_ENTRIES = 1 << 14
 _MOVED_BYTES = 2 << 20
 _KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
 _KEPT_BYTES = 2 << 20
-# The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
-_ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
-_ONE_ENTRY = Struct("=qiii")
-_ENTRY_BYTES = _ENTRY.itemsize
+_ENTRY_BYTES = 9  # two bounds and the flags
 
 
 class PackedEntries:
     """Stores numbered entries, and finds the latest entry of a key. Entry 0 stands for an absent key."""
 
     def __init__(self) -> None:
-        self.count, self.size = 1, 0
-        self.entries = np.array([(0, 0, -1, 0)], _ENTRY)
-        self._data = np.zeros(0, np.uint8)
-        # The hash table, with linear probing. A free slot is 0. A used slot holds 31 bits of the key's hash, followed
-        # by the entry's number in 31 bits.
-        self._slots = np.zeros(8, np.int64)
-        self._keys = 0
+        self.count = 1
+        self.size = 0
+        self.data = np.zeros(0, np.uint8)
+        self.bounds: npt.NDArray[Any] = np.zeros(3, np.int32)
+        self.flags = np.array([DELETED | REPLACED], np.uint8)
+        self._slots = np.zeros(8, np.int32)
+        self._entry_mask = 1  # selects the entry's number in a slot
+        self._occupied = 0  # the number of slots that are not free
+        self._history = array("q")  # for each of the last entries, the entry that it has replaced, or 0
         self.garbage_bytes = 0  # the memory of the deletions and the replaced entries since the last `compact`
         self._renew_views()
 
     def _renew_views(self) -> None:
         """Create the memory views for single keys, which are faster than the arrays. Call this after each resize."""
-        self._entries_view = self.entries.view(np.uint8).data
-        self._data_view = self._data.data
+        self._data_view = self.data.data
+        self._bounds_view = self.bounds.data
+        self._flags_view = self.flags.data
         self._slots_view = self._slots.data
 
     @property
     def memory_bytes(self) -> int:
-        return self._data.nbytes + self.entries.nbytes + self._slots.nbytes if self._keys else 0
-
-    @property
-    def data(self) -> npt.NDArray[np.uint8]:
-        return self._data
+        return self.data.nbytes + self.bounds.nbytes + self.flags.nbytes + self._slots.nbytes if self.count > 1 else 0
 
     def item(self, entry: int) -> tuple[bytes, bytes]:
         """Return the key and the value of an entry that is not a deletion."""
-        begin, key_size, size, _ = _ONE_ENTRY.unpack_from(self._entries_view, entry * _ENTRY_BYTES)
-        both = self._data_view[begin : begin + key_size + size].tobytes()
-        return both[:key_size], both[key_size:]
+        bounds = self._bounds_view
+        data = self._data_view
+        middle = bounds[2 * entry + 1]
+        return data[bounds[2 * entry] : middle].tobytes(), data[middle : bounds[2 * entry + 2]].tobytes()
 
     def find(self, key: bytes) -> tuple[int, int]:
         """Return the slot of a key and its latest entry. For an absent key, return a free slot and 0."""
-        code, mask = hash(key) & _LOW, len(self._slots) - 1
+        code = hash(key)
+        mask = len(self._slots) - 1
         at = code & mask
+        tag = (code >> 32 | _USED) & ~self._entry_mask
+        bounds = self._bounds_view
         while slot := self._slots_view[at]:
-            if slot >> 31 == code:
-                begin, size, _, _ = _ONE_ENTRY.unpack_from(self._entries_view, (slot & _LOW) * _ENTRY_BYTES)
-                if self._data_view[begin : begin + size].tobytes() == key:
-                    break
+            entry = slot ^ tag
+            if 0 < entry < self.count and self._data_view[bounds[2 * entry] : bounds[2 * entry + 1]].tobytes() == key:
+                return at, entry
             at = at + 1 & mask
-        return at, slot & _LOW
+        return at, 0
 
     def value(self, entry: int) -> bytes | None:
-        begin, skipped, size, _ = _ONE_ENTRY.unpack_from(self._entries_view, entry * _ENTRY_BYTES)
-        return None if size < 0 else self._data_view[begin + skipped : begin + skipped + size].tobytes()
+        value = self._data_view[self._bounds_view[2 * entry + 1] : self._bounds_view[2 * entry + 2]].tobytes()
+        return value if value or not self._flags_view[entry] & DELETED else None
+
+    def version_before(self, entry: int, stop: int) -> int:
+        """Return the entry that was the latest for this entry's key when there were `stop` entries, or 0."""
+        while entry >= stop:
+            entry = self._history[entry - self.count]
+        return entry
+
+    def forget_history(self, stop: int) -> None:
+        """Free what `version_before` and `latest_before` would need for a lower `stop` than this."""
+        del self._history[: len(self._history) - (self.count - stop)]
 
     def changes_since(self, start: int) -> dict[bytes, bytes | None]:
-        """Return the keys and the values of `latest(start, count)`. This is faster for few entries."""
+        """Return the keys and the values of `latest(start)`. This is faster for few entries."""
         changes: dict[bytes, bytes | None] = {}
-        data = self._data_view
-        entries = self._entries_view[start * _ENTRY_BYTES : self.count * _ENTRY_BYTES]
-        for begin, key_size, size, previous in _ONE_ENTRY.iter_unpack(entries):
-            key_end = begin + key_size
-            key = data[begin:key_end].tobytes()
-            if previous >= start:
-                del changes[key]
-            changes[key] = None if size < 0 else data[key_end : key_end + size].tobytes()
+        for entry, flags in enumerate(self._flags_view[start : self.count], start):
+            if not flags & REPLACED:
+                key, value = self.item(entry)
+                changes[key] = None if flags & DELETED else value
         return changes
 
     def find_many(self, keys: ValueSpans) -> Numbers:
@@ -101,44 +120,56 @@ class PackedEntries:
         if (kernels := load_kernels("state_kernels")) is None:
             return np.array([self.find(key or b"")[1] for key in keys.to_list()], np.int64)
         latest = np.empty(len(keys.sizes), np.int64)
-        kernels.find_entries(self._slots, self.entries, self._data, *keys, hashes_of(keys), 0, latest)
+        kernels.find_entries(self._slots, self._entry_mask, self.bounds, self.data, *keys, hashes_of(keys), 0, latest)
         return latest
 
     def keys(self, entries: Numbers) -> ValueSpans:
         """Return the keys of entries. The result is valid only until the next change."""
-        rows = self.entries.take(entries)
-        return ValueSpans(self._data, rows["begin"].copy(), rows["key"].astype(np.int64))
+        return self._spans(2 * entries, 1)
 
     def values(self, entries: Numbers) -> ValueSpans:
         """Return the values of entries. The result is valid only until the next change."""
-        rows = self.entries.take(entries)
-        return ValueSpans(self._data, rows["begin"] + rows["key"], rows["value"].astype(np.int64))
+        data, begins, sizes = self._spans(2 * entries + 1, 1)
+        return ValueSpans(data, begins, sizes - (self.flags.take(entries) & DELETED))
 
-    def latest(self, start: int, stop: int) -> Numbers:
-        """Return the entries in a range that no other entry of that range has replaced."""
-        return np.flatnonzero(self.are_latest(start, stop)) + start
+    def _spans(self, places: Numbers, lengths: Numbers | int) -> ValueSpans:
+        """Return the data between the bounds at `places` and those at `places + lengths`."""
+        begins = self.bounds.take(places).astype(np.int64)
+        return ValueSpans(self.data, begins, self.bounds.take(places + lengths) - begins)
 
-    def are_latest(self, start: int, stop: int) -> Flags:
-        """Return for each entry in a range whether it is among the `latest`. Entry 0 never is."""
-        is_latest, previous = np.ones(stop - start, np.bool_), self.entries["previous"][start:stop]
-        is_latest[previous[previous >= start] - start if start else previous] = False
-        return is_latest
+    def earliest(self, start: int) -> Numbers:
+        """Return the entries from `start` on that have replaced no other entry."""
+        return np.flatnonzero(self.flags[start : self.count] & _REPEATED == 0) + start
+
+    def latest(self, start: int) -> Numbers:
+        """Return the entries from `start` on that no other entry has replaced."""
+        return np.flatnonzero(self.flags[start : self.count] & REPLACED == 0) + start
+
+    def latest_before(self, stop: int, *, with_deletions: bool) -> Flags:
+        """Return for each entry before `stop` whether it was the latest for its key when there were `stop` entries."""
+        flags = self.flags[:stop] & (REPLACED if with_deletions else REPLACED | DELETED)
+        replaced_later = np.array(self._history[len(self._history) - (self.count - stop) :], np.int64)
+        flags[replaced_later[(replaced_later > 0) & (replaced_later < stop)]] &= DELETED
+        return np.logical_not(flags)
 
     def append(self, key: bytes, value: bytes | None) -> None:
         """Add an entry. None marks its key as deleted."""
         entry, begin = self._grow(1, len(data := key + (value or b"")))
         place, previous = self.find(key)
+        bounds = self._bounds_view
         self._data_view[begin : self.size] = data
-        size = -1 if value is None else len(value)
-        _ONE_ENTRY.pack_into(self._entries_view, entry * _ENTRY_BYTES, begin, len(key), size, previous)
-        self._slots_view[place] = (hash(key) & _LOW) << 31 | entry
+        bounds[2 * entry + 1] = begin + len(key)
+        bounds[2 * entry + 2] = self.size
+        self._flags_view[entry] = (DELETED if value is None else 0) | (_REPEATED if previous else 0)
+        self._slots_view[place] = (hash(key) >> 32 | _USED) & ~self._entry_mask | entry
+        self._history.append(previous)
         if value is None:
             self.garbage_bytes += _ENTRY_BYTES + len(key)
         if previous:
-            old_size = _ONE_ENTRY.unpack_from(self._entries_view, previous * _ENTRY_BYTES)[2]
-            self.garbage_bytes += _ENTRY_BYTES + len(key) + max(old_size, 0)
+            self._flags_view[previous] |= REPLACED
+            self.garbage_bytes += _ENTRY_BYTES + bounds[2 * previous + 2] - bounds[2 * previous]
         else:
-            self._keys += 1
+            self._occupied += 1
 
     def append_many(self, keys: ValueSpans, values: ValueSpans) -> None:
         """Add an entry for each of the distinct keys."""
@@ -147,104 +178,136 @@ class PackedEntries:
                 self.append(key or b"", value)
             return
         first, begin = self._grow(len(keys.sizes), int(keys.sizes.sum() + np.maximum(values.sizes, 0).sum()))
-        rows = self.entries[first : self.count]
-        rows["begin"] = begin + zipped(keys, values, target=self._data[begin : self.size]).begins
-        rows["key"] = keys.sizes
-        rows["value"] = values.sizes
-        previous = np.empty(len(rows), np.int64)
-        kernels.find_entries(self._slots, self.entries, self._data, *keys, hashes_of(keys), first, previous)
-        rows["previous"] = previous
-        replaced = previous[previous != 0]
-        self._keys += len(rows) - len(replaced)
-        garbage = np.append(replaced, first + np.flatnonzero(values.sizes < 0))
-        self.garbage_bytes += int(_sizes(self.entries.take(garbage)).sum()) + len(garbage) * _ENTRY_BYTES
+        begins = begin + zipped(keys, values, target=self.data[begin : self.size]).begins
+        bounds = self.bounds[: 2 * self.count + 1]
+        bounds[2 * first : -1 : 2] = begins
+        bounds[2 * first + 1 :: 2] = begins + keys.sizes
+        bounds[-1] = self.size
+        previous = np.empty(len(begins), np.int64)
+        kernels.find_entries(self._slots, self._entry_mask, bounds, self.data, *keys, hashes_of(keys), first, previous)
+        self._history.frombytes(previous.tobytes())
+        is_deleted = values.sizes < 0
+        is_repeated = previous != 0
+        self.flags[first : self.count] = is_deleted * np.uint8(DELETED) | is_repeated * np.uint8(_REPEATED)
+        replaced = previous.compress(is_repeated)
+        self.flags[replaced] |= REPLACED
+        self._occupied += len(previous) - len(replaced)
+        garbage = np.append(replaced, first + np.flatnonzero(is_deleted))
+        self.garbage_bytes += int(self._spans(2 * garbage, 2).sizes.sum()) + len(garbage) * _ENTRY_BYTES
 
     def _grow(self, count: int, size: int) -> tuple[int, int]:
         """Make room for `count` entries with `size` bytes in all. Return the first entry and its position."""
-        if self._keys + count > _LOAD_MAX * len(self._slots):
-            self._rebuild(self._keys + count)
-        first, begin = self.count, self.size
-        self.count, self.size = first + count, begin + size
-        if self.count <= len(self.entries) and self.size <= len(self._data):
-            return first, begin
-        self.entries = _with_room(self.entries, self.count)
-        self._data = _with_room(self._data, self.size)
-        self._renew_views()
+        if self._occupied + count > _LOAD_MAX * len(self._slots):
+            self._rehash(count)
+        first = self.count
+        begin = self.size
+        self.count += count
+        self.size += size
+        if self.count > self._entry_mask:  # The entries' numbers take further bits from the hashes.
+            entry_mask = (1 << self.count.bit_length()) - 1
+            self._slots &= ~(entry_mask ^ self._entry_mask)
+            self._entry_mask = entry_mask
+        if self.count > len(self.flags) or self.size > len(self.data):
+            self.data = resized(self.data, _grown(len(self.data), self.size, 1))
+            self.flags = resized(self.flags, _grown(len(self.flags), self.count, _ENTRY_BYTES))
+            self._resize_bounds()
         return first, begin
 
-    def _place(self, slots: Numbers) -> None:
-        """Put the slot values of new keys into the first free slots at or after their hashes."""
-        self._keys += len(slots)
-        if len(slots) >= _KERNEL_SLOTS and (kernels := load_kernels("state_kernels")) is not None:
-            kernels.place_slots(self._slots, slots)
-            return
-        places = slots >> 31 & len(self._slots) - 1
-        while len(slots):
-            is_free = self._slots[places] == 0
-            self._slots[places[is_free]] = slots[is_free]
-            is_left = self._slots[places] != slots  # If several keys want one slot, only one of them gets it.
-            slots, places = slots[is_left], places[is_left] + 1 & len(self._slots) - 1
-
-    def _rebuild(self, keys: int, numbers: npt.NDArray[np.int32] | None = None) -> None:
-        """Make a hash table for this many keys. `numbers` has a new number for each entry, or 0 to remove it."""
-        # Work in pieces, because temporary copies of the whole table would raise the peak memory.
-        used = []
-        for start in range(0, len(self._slots), _MOVED_ENTRIES):
-            slots = self._slots[start : start + _MOVED_ENTRIES]
-            if numbers is not None:
-                slots = slots & ~_LOW | numbers.take(slots & _LOW)
-            used.append(slots.compress(slots & _LOW != 0))
-        self._slots = np.zeros(1 << int((keys + 1) / _LOAD_MAX).bit_length(), np.int64)
-        self._keys = 0
+    def _resize_bounds(self) -> None:
+        """Adapt the bounds and the views to the new lengths of `data` and `flags`."""
+        if len(self.data) > _NARROW_BYTES_MAX:
+            self.bounds = self.bounds.astype(np.int64, copy=False)
+        self.bounds = resized(self.bounds, 2 * len(self.flags) + 1)
         self._renew_views()
-        for slots in used:
-            self._place(slots)
+
+    def _rehash(self, spare: int) -> None:
+        """Fill the hash table anew, with room for `spare` further keys."""
+        is_latest = self.latest_before(self.count, with_deletions=True)
+        self._occupied = int(np.count_nonzero(is_latest))
+        self._slots = resized(self._slots, 1 << int((self._occupied + spare + 1) / _LOAD_MAX).bit_length())
+        self._slots.fill(0)
+        self._renew_views()
+        kernels = load_kernels("state_kernels") if self._occupied >= _KERNEL_SLOTS else None
+        place_slots = kernels.place_slots if kernels else _place_slots
+        for entries in marked_entries(is_latest, _MOVED_ENTRIES):
+            keys = self.keys(entries)
+            hashes = hashes_of(keys) if kernels else np.fromiter(map(hash, keys.to_list()), np.int64)
+            place_slots(self._slots, hashes, (hashes >> 32 | _USED) & ~self._entry_mask | entries)
 
     def compact(self, *, keeps_deletions: bool) -> Flags:
         """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory.
 
         Return for each old entry whether it was kept.
         """
-        entries = self.entries[: self.count]
-        is_kept: Flags = self.are_latest(0, self.count) & (keeps_deletions | (entries["value"] >= 0))
-        numbers = is_kept.cumsum(dtype=np.int32)
-        numbers *= is_kept
-        self._rebuild(int(np.count_nonzero(is_kept)), numbers)
+        self.forget_history(self.count)
+        is_kept = self.latest_before(self.count, with_deletions=keeps_deletions)
         step = 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * self.count // (self.size + 1))
-        self.count, self.size = 1, 0
-        for start in range(0, len(is_kept), step):
-            self._move(entries.take(start + np.flatnonzero(is_kept[start : start + step])))
-        self.entries = _trimmed(self.entries, self.count)
-        self._data = _trimmed(self._data, self.size)
-        self._renew_views()
+        self.count = 1
+        self.size = 0
+        for start in range(1, len(is_kept), step):
+            self._move(start, is_kept[start : start + step])
+        self.data = resized(self.data, _trimmed(len(self.data), self.size, 1))
+        self.flags = resized(self.flags, _trimmed(len(self.flags), self.count, _ENTRY_BYTES))
+        self._resize_bounds()
+        if 4 * self.count < _LOAD_MAX * len(self._slots):
+            self._rehash(0)
+        else:
+            self._renumber_slots(is_kept)
         self.garbage_bytes = 0
         return is_kept
 
-    def _move(self, rows: npt.NDArray[Any]) -> None:
-        """Move entries and their data to the end of the compacted part."""
-        spans = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows))
-        if (spans.begins[:1] < self.size + spans.sizes.max(initial=0)).any():  # A value could overlap its new place.
-            spans = zipped(spans)
-        data = self._data[self.size : self.size + spans.sizes.sum()]
-        rows["begin"] = self.size + zipped(spans, target=data).begins
-        rows["previous"] = 0
-        self.entries[self.count : self.count + len(rows)].view(np.uint8)[:] = rows.view(np.uint8)
-        self.count += len(rows)
+    def _move(self, start: int, is_kept: Flags) -> None:
+        """Move the marked entries from `start` on to the end of the compacted part."""
+        kept = np.flatnonzero(is_kept)
+        # Adjacent entries are copied as one run.
+        edges = 2 * (start + np.flatnonzero(np.diff(is_kept, prepend=False, append=False)))
+        runs = self._spans(edges[::2], edges[1::2] - edges[::2])
+        bounds = self.bounds[2 * start : 2 * (start + len(is_kept)) + 1]
+        sizes = np.diff(bounds).reshape(-1, 2).take(kept, axis=0)
+        if (runs.begins[:1] < self.size + runs.sizes.max(initial=0)).any():  # A run could overlap its new place.
+            runs = zipped(runs)
+        data = self.data[self.size : self.size + runs.sizes.sum()]
+        zipped(runs, target=data)
+        count = self.count + len(kept)
+        self.bounds[2 * self.count + 1 : 2 * count + 1] = self.size + sizes.cumsum(dtype=sizes.dtype)
+        self.flags[self.count : count] = self.flags[start:].take(kept) & DELETED
+        self.count = count
         self.size += len(data)
 
+    def _renumber_slots(self, is_kept: Flags) -> None:
+        """Give the slots of the kept entries their new numbers, and mark the other used slots as removed."""
+        numbers = is_kept.astype(np.int32)
+        numbers.cumsum(dtype=np.int32, out=numbers)
+        numbers *= is_kept
+        for start in range(0, len(self._slots), _MOVED_ENTRIES):
+            slots = self._slots[start : start + _MOVED_ENTRIES]
+            entries = numbers.take((slots & self._entry_mask) * (slots < 0))
+            is_used = entries != 0
+            slots[:] = (slots & ~self._entry_mask | entries) * is_used + ((slots != 0) ^ is_used)
 
-def _with_room(array: npt.NDArray[Any], used: int) -> npt.NDArray[Any]:
-    """Return an array that has at least `used` items."""
-    if used <= len(array):
-        return array
-    return resized(array, used + max(used // 32, min(used // 4, _SPARE_BYTES // array.itemsize)))
+
+def marked_entries(is_marked: Flags, step: int) -> Iterator[Numbers]:
+    """Yield the numbers of the marked entries in pieces, because a single array would raise the peak memory."""
+    for start in range(0, len(is_marked), step):
+        yield start + np.flatnonzero(is_marked[start : start + step])
 
 
-def _trimmed(array: npt.NDArray[Any], used: int) -> npt.NDArray[Any]:
-    """Free an array's unused end. Some of it stays for later garbage, because new memory costs page faults."""
-    return resized(array, min(len(array), used + min(used // 4, _KEPT_BYTES // array.itemsize)))
+def _place_slots(slots: npt.NDArray[np.int32], hashes: Numbers, added: Numbers) -> None:
+    """Put each of the `added` values into the first free slot at or after its hash."""
+    places = hashes & len(slots) - 1
+    while len(added):
+        is_free = slots[places] == 0
+        slots[places[is_free]] = added[is_free]
+        is_left = slots[places] != added  # If several keys want one slot, only one of them gets it.
+        added = added[is_left]
+        places = places[is_left] + 1 & len(slots) - 1
 
 
-def _sizes(entries: npt.NDArray[Any]) -> Numbers:
-    sizes: Numbers = np.maximum(entries["value"], 0, dtype=np.int64) + entries["key"]
-    return sizes
+def _grown(length: int, used: int, item_bytes: int) -> int:
+    """Return the new length of an array that needs `used` items."""
+    return length if used <= length else used + max(used // 32, min(used // 4, _SPARE_BYTES // item_bytes))
+
+
+def _trimmed(length: int, used: int, item_bytes: int) -> int:
+    """Return the length of a compacted array. Some room stays, because new memory costs page faults."""
+    return min(length, used + min(used // 4, _KEPT_BYTES // item_bytes))

@@ -23,7 +23,7 @@ from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Entry, Frames
-from moldau.streams.state.packed_entries import PackedEntries
+from moldau.streams.state.packed_entries import PackedEntries, marked_entries
 from moldau.streams.state.packed_order import PackedOrder
 from moldau.streams.state.write_buffer import WriteBuffer, Writes
 
@@ -211,7 +211,7 @@ class PackedMap:
         """Sort the keys that were added since the last call, without blocking commits. Return all sorted runs."""
         with self.lock:
             index, count = self._index, self._table.count
-            added = index[1] + np.flatnonzero(self._table.entries["previous"][index[1] : count] == 0)
+            added = self._table.earliest(index[1])
             keys = self._table.keys(added).to_column()
         runs = index[0].copy()
         while runs and len(runs[-1]) <= 2 * len(keys):
@@ -237,7 +237,7 @@ class PackedMap:
         if table.count - start < COLUMN_MIN:
             changes = table.changes_since(start)
             return list(changes), list(changes.values())
-        entries = table.latest(start, table.count)
+        entries = table.latest(start)
         return table.keys(entries), table.values(entries)
 
     def committed(self) -> None:
@@ -250,6 +250,7 @@ class PackedMap:
             size = self._buffer.memory_bytes
             if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
                 self._pack()
+            table.forget_history(self._committed)
             garbage = table.garbage_bytes
             is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 16)
             if is_due and self._committed == table.count and not self._snapshots:
@@ -262,9 +263,7 @@ class PackedMap:
         with self.lock:
             if key in self._buffer.committed:
                 return self._buffer.committed[key]
-            entry = self._table.find(key)[1]
-            while entry >= self._committed:
-                entry = self._table.entries["previous"].item(entry)
+            entry = self._table.version_before(self._table.find(key)[1], self._committed)
             return self._table.value(entry) if entry or self._disk is None else self._disk.get_many([key])[0]
 
     def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
@@ -292,8 +291,9 @@ class PackedMap:
         self._pack()
         table = self._table
         if 1 < self._committed == table.count:
-            entries = table.latest(1, table.count)
-            frames = self._frames(table, entries[table.keys(entries).to_column().arg_sort().to_numpy()])
+            entries = table.latest(1)
+            entries = entries[table.keys(entries).to_column().arg_sort().to_numpy()]
+            frames = self._frames(table, np.array_split(entries, 1 + len(entries) // _frame_entries(table)))
             self.open_disk().write(row for frame in frames for row in frame.iter_rows())
             with self.lock:
                 self._clear()
@@ -304,18 +304,15 @@ class PackedMap:
         if self._disk is not None:
             self.spill()
         table = self._table
-        is_latest = table.are_latest(0, self._committed)
-        if self._disk is None:  # A deletion then hides nothing, and its key may hold data that was to be erased.
-            is_latest &= table.entries["value"][: self._committed] >= 0
-        self._snapshots.add(frames := lambda: self._frames(table, np.flatnonzero(is_latest)))
+        # Without a disk store, a deletion hides nothing, and its key may hold data that was to be erased.
+        is_latest = table.latest_before(self._committed, with_deletions=self._disk is not None)
+        self._snapshots.add(frames := lambda: self._frames(table, marked_entries(is_latest, _frame_entries(table))))
         return frames, self._disk
 
-    def _frames(self, table: PackedEntries, entries: Numbers) -> Iterator[pl.DataFrame]:
-        """Yield entries as key-value frames of bounded size. Any thread may call this."""
-        step = 1 + _FRAME_BYTES * table.count // (table.size + 1)
-        for start in range(0, len(entries), step):
+    def _frames(self, table: PackedEntries, parts: Iterable[Numbers]) -> Iterator[pl.DataFrame]:
+        """Yield a key-value frame for each non-empty array of entries. Any thread may call this."""
+        for part in filter(len, parts):
             with self.lock:
-                part = entries[start : start + step]
                 frame = pl.DataFrame({"key": table.keys(part).to_column(), "value": table.values(part).to_column()})
             yield frame
 
@@ -325,3 +322,8 @@ class PackedMap:
         with self.lock:
             self._disk = None
             self._clear()
+
+
+def _frame_entries(table: PackedEntries) -> int:
+    """Return how many entries of average size fill a frame."""
+    return 1 + _FRAME_BYTES * table.count // (table.size + 1)

@@ -2,7 +2,6 @@
 
     _order     entry numbers, in a few runs that are each sorted by key
     _bounds    the positions in `_order` at which the runs begin and end
-    _is_live   for each entry, whether it is the current value of its key
 
 Writes cost nothing here. A scan first indexes the entries that were appended since the previous scan.
 """
@@ -27,13 +26,12 @@ class PackedOrder:
         self._kernels = kernels
         self._order = np.zeros(1, np.int32)
         self._bounds = np.zeros(1, np.int64)
-        self._is_live = np.zeros(1, np.bool_)
         self._indexed = 1
         self._skipped = 0
 
     @property
     def memory_bytes(self) -> int:
-        return self._order.nbytes + self._is_live.nbytes
+        return self._order.nbytes
 
     def page(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[int]:
         """Return the first `most` live entries with `start <= key < stop`."""
@@ -43,11 +41,11 @@ class PackedOrder:
         page = np.empty(most, np.int64)
         step = -1 if reverse else 1
         count, skipped = self._kernels.scan(
-            table.entries, table.data, self._is_live, self._order, self._bounds, start, stop, step, page
+            table.bounds, table.data, table.flags, self._order, self._bounds, start, stop, step, page
         )
         self._skipped += skipped
         if self._skipped > _SKIPS_PER_ENTRY * table.count:
-            self._keep(self._is_live)
+            self._keep(table.latest_before(table.count, with_deletions=False))
         return page[:count].tolist()  # type: ignore[no-any-return]
 
     def renumber(self, is_kept: Flags) -> None:
@@ -56,21 +54,19 @@ class PackedOrder:
         self._keep(is_kept)
         order = self._order[: self._bounds[-1]]
         order[:] = is_kept.cumsum(dtype=np.int32)[order]
-        self._is_live[order] = True
         self._indexed = 1 + int(np.count_nonzero(is_kept))
 
     def _index_new(self) -> None:
         """Add the entries that were appended since the last call."""
         table = self._table
         if len(self._order) < table.count:
-            self._order = np.pad(self._order, (0, len(table.entries) - len(self._order)))
-            self._is_live = np.pad(self._is_live, (0, len(table.entries) - len(self._is_live)))
+            self._order = np.pad(self._order, (0, len(table.flags) - len(self._order)))
         runs = len(self._bounds) - 1
         bounds = np.empty(self._kernels.RUNS_MAX + 1, np.int64)
         bounds[: runs + 1] = self._bounds
         spare = np.empty_like(self._order)
         runs = self._kernels.add_entries(
-            table.entries, table.data, self._is_live, self._order, spare, bounds, runs, self._indexed, table.count
+            table.bounds, table.data, table.flags, self._order, spare, bounds, runs, self._indexed, table.count
         )
         self._bounds = bounds[: runs + 1]
         self._indexed = table.count

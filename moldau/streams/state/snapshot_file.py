@@ -35,7 +35,7 @@ from moldau.streams.state.state_dir import TEMPORARY
 
 _MAGIC, _SPILLED_MAGIC = b"MOLDSNP1", b"MOLDSNP2"
 _BLOCK = struct.Struct(">QI")
-_BLOCK_BYTES = 8 << 20  # The approximate size of a block. It limits the memory that is needed to write a snapshot.
+_BLOCK_BYTES = 2 << 20  # The approximate size of a block. It limits the memory that is needed to write a snapshot.
 
 
 class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):

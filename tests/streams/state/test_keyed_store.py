@@ -38,6 +38,7 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
         monkeypatch.setattr(packed_entries, "load_kernels", lambda _: None)
         monkeypatch.setattr(packed_map, "load_kernels", lambda _: None)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
+    monkeypatch.setattr(packed_entries, "_NARROW_BYTES_MAX", 500)
     monkeypatch.setattr(packed_entries, "_KERNEL_SLOTS", column_min)
     monkeypatch.setattr(binary_module, "SPANS_MIN", column_min)
     monkeypatch.setattr(growing_array, "MAPPED_FROM_BYTES", 500)

@@ -1,4 +1,7 @@
-"""Kernels that sort and search the entries of a `PackedEntries` by key. `state.packed_order` describes the arrays."""
+"""Kernels that sort and search the entries of a `PackedEntries` by key. `state.packed_order` describes the arrays.
+
+`entries` is the array `PackedEntries.bounds`.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from moldau.streams.columnar.kernels.jit import byte_at, kernel, scanner, stack_
 from moldau.streams.columnar.records import Numbers
 
 RUNS_MAX = 64
+_NOT_LIVE = 3  # the flags of deletions and replaced entries
 _LOWEST_BITS = np.uint64(0x0101010101010101)
 
 
@@ -37,9 +41,18 @@ def _is_less(data: Octets, begin: int, size: int, other: Any, other_begin: int, 
 
 
 @scanner
+def _key(entries: Any, entry: int) -> Any:
+    """Return the position and the size of an entry's key."""
+    begin = np.int64(entries[2 * entry])
+    return begin, entries[2 * entry + 1] - begin
+
+
+@scanner
 def _precedes(entries: Any, data: Octets, left: int, right: int) -> Any:
     """Return whether the key of the entry `left` is less than that of the entry `right`."""
-    return _is_less(data, entries[left].begin, entries[left].key, data, entries[right].begin, entries[right].key)
+    left_begin, left_size = _key(entries, left)
+    right_begin, right_size = _key(entries, right)
+    return _is_less(data, left_begin, left_size, data, right_begin, right_size)
 
 
 @scanner
@@ -47,8 +60,8 @@ def _bisect(entries: Any, data: Octets, order: Any, low: int, high: int, key: by
     """Return the first position in the run `order[low:high]` whose key is not less than `key`."""
     while low < high:
         middle = (low + high) // 2
-        entry = entries[order[middle]]
-        if _is_less(data, entry.begin, entry.key, key, 0, len(key)):
+        begin, size = _key(entries, order[middle])
+        if _is_less(data, begin, size, key, 0, len(key)):
             low = middle + 1
         else:
             high = middle
@@ -70,18 +83,15 @@ def _merge(entries: Any, data: Octets, order: Any, spare: Any, low: int, middle:
 
 @kernel
 def add_entries(
-    entries: Any, data: Octets, is_live: Any, order: Any, spare: Any, bounds: Numbers, runs: int, first: int, stop: int
+    entries: Any, data: Octets, flags: Any, order: Any, spare: Any, bounds: Numbers, runs: int, first: int, stop: int
 ) -> int:
     """Index the entries from `first` up to `stop`, and return the new number of runs.
 
     A run is merged unless it is less than half as long as the previous one. `spare` must be as long as `order`.
     """
-    for entry in range(first, stop):
-        is_live[entry] = entries[entry].value >= 0
-        is_live[entries[entry].previous] = False
     size = bounds[runs]
     for entry in range(first, stop):
-        if is_live[entry]:
+        if not flags[entry] & _NOT_LIVE:
             order[size] = entry
             size += 1
     while bounds[runs] < size:
@@ -100,7 +110,7 @@ def add_entries(
 def scan(
     entries: Any,
     data: Octets,
-    is_live: Any,
+    flags: Any,
     order: Any,
     bounds: Numbers,
     start: bytes,
@@ -125,7 +135,7 @@ def scan(
     for count in range(len(page)):
         best = -1
         for run in range(runs):
-            while heads[run] != ends[run] and not is_live[order[heads[run]]]:
+            while heads[run] != ends[run] and flags[order[heads[run]]] & _NOT_LIVE:
                 heads[run] += step
                 skipped += 1
             if heads[run] == ends[run]:

@@ -13,6 +13,7 @@ from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, prefetch, s
 from moldau.streams.columnar.kernels.span_kernels import are_equal
 
 _LOW = (1 << 31) - 1
+_USED = -1 << 31
 _GROUP_KEYS = 64  # The cache misses of this many lookups overlap.
 _LENGTH_BYTES = 4
 _HEAD_BYTES = 12
@@ -42,7 +43,16 @@ def hash_values(function: int, address: int, begins: Any, sizes: Any, hashes: An
 
 @scanner
 def find_entries(
-    slots: Any, entries: Any, data: Any, keys: Any, begins: Any, sizes: Any, hashes: Any, first: int, latest: Any
+    slots: Any,
+    entry_mask: int,
+    bounds: Any,
+    data: Any,
+    keys: Any,
+    begins: Any,
+    sizes: Any,
+    hashes: Any,
+    first: int,
+    latest: Any,
 ) -> None:
     """Fill `latest` with the latest entry of each key, or with 0.
 
@@ -53,33 +63,36 @@ def find_entries(
         stop = min(start + _GROUP_KEYS, len(hashes))
         # These two loops have no dependent branches, so the CPU loads the memory of many keys at once.
         for index in range(start, stop):
-            slot = slots[hashes[index] & mask]
-            latest[index] = (slot & _LOW) * (slot >> 31 == hashes[index] & _LOW)
+            entry = slots[hashes[index] & mask] ^ (hashes[index] >> 32 | _USED) & ~entry_mask
+            latest[index] = entry * (entry & ~entry_mask == 0)
         for index in range(start, stop):
-            prefetch(data, entries[latest[index]].begin)
+            prefetch(data, bounds[2 * latest[index]])
         for index in range(start, stop):
-            code = hashes[index] & _LOW
-            at = code & mask
+            tag = (hashes[index] >> 32 | _USED) & ~entry_mask
+            at = hashes[index] & mask
+            size = sizes[index]
             while slots[at]:
-                if slots[at] >> 31 == code:
-                    entry = entries[slots[at] & _LOW]
-                    if entry.key == sizes[index] and are_equal(data, entry.begin, keys, begins[index], sizes[index]):
+                if slots[at] & ~entry_mask == tag:
+                    entry = slots[at] & entry_mask
+                    begin = np.int64(bounds[2 * entry])
+                    if bounds[2 * entry + 1] - begin == size and are_equal(data, begin, keys, begins[index], size):
                         break
                 at = at + 1 & mask
-            latest[index] = slots[at] & _LOW
+            latest[index] = slots[at] & entry_mask
             if first:
-                slots[at] = code << 31 | first + index
+                slots[at] = tag | first + index
 
 
 @scanner
-def place_slots(slots: Any, added: Any) -> None:
+def place_slots(slots: Any, hashes: Any, added: Any) -> None:
     """Put each of the `added` values into the first free slot at or after its hash."""
     mask = len(slots) - 1
-    for slot in added:
-        at = slot >> 31 & mask
+    for index in range(len(added)):
+        prefetch(slots, hashes[min(index + _GROUP_KEYS, len(added) - 1)] & mask)
+        at = hashes[index] & mask
         while slots[at]:
             at = at + 1 & mask
-        slots[at] = slot
+        slots[at] = added[index]
 
 
 @scanner
