@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-MAPPED_FROM_BYTES = 4 << 20
+MAPPED_FROM_BYTES = 256 << 10  # A larger array would leave holes in the heap as it grows.
+_SMALL_MAPPING = 4 << 20  # A mapping of this size has no huge pages, because the last one would waste too much.
 _HUGE_PAGE = 2 << 20
 _RESERVE_FACTOR = 4
 
@@ -26,16 +27,20 @@ def resized(array: npt.NDArray[Any], length: int) -> npt.NDArray[Any]:
         array.resize(length, refcheck=False)
         return array
     if mapping is None or size > len(mapping):
-        mapping = _moved(array, _whole_pages(_RESERVE_FACTOR * size))
-    elif size < array.nbytes and _whole_pages(size) < len(mapping):
-        mapping.madvise(mmap.MADV_DONTNEED, _whole_pages(size))
+        needed = max(size, array.nbytes)
+        capacity = _SMALL_MAPPING if needed < _SMALL_MAPPING else _whole_pages(_RESERVE_FACTOR * needed)
+        mapping = _moved(array, capacity)
+    elif size < array.nbytes:
+        kept = _whole_pages(size, _HUGE_PAGE if len(mapping) > _SMALL_MAPPING else mmap.PAGESIZE)
+        if kept < len(mapping):
+            mapping.madvise(mmap.MADV_DONTNEED, kept)
     return np.ndarray(length, array.dtype, mapping)
 
 
 def _moved(array: npt.NDArray[Any], capacity: int) -> mmap.mmap:
     """Move an array to a new mapping. Free the old memory on the way, so that the array never exists twice."""
     mapping = mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE)
-    if advice := getattr(mmap, "MADV_HUGEPAGE", None):
+    if advice := getattr(mmap, "MADV_HUGEPAGE" if capacity > _SMALL_MAPPING else "MADV_NOHUGEPAGE", None):
         with suppress(OSError):  # The kernel may lack huge pages.
             mapping.madvise(advice)
     old: Any = array.base
@@ -46,5 +51,5 @@ def _moved(array: npt.NDArray[Any], capacity: int) -> mmap.mmap:
     return mapping
 
 
-def _whole_pages(size: int) -> int:
-    return -(-size // _HUGE_PAGE) * _HUGE_PAGE
+def _whole_pages(size: int, page: int = _HUGE_PAGE) -> int:
+    return -(-size // page) * page

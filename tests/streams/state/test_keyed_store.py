@@ -133,7 +133,7 @@ def test_a_snapshot_has_no_deleted_key(packed):
 
 def test_an_array_keeps_its_items_while_it_grows_and_shrinks():
     array = np.arange(10)
-    for length in 1000, 600_001, 700_000, 3, 300_000, 2_621_440, 2_621_439, 2_700_000, 262_145:
+    for length in 1000, 40_000, 524_288, 33_001, 600_001, 700_000, 3, 300_000, 2_621_440, 2_621_439, 2_700_000, 262_145:
         kept = min(length, len(array))
         array = growing_array.resized(array, length)
         array[kept:] = np.arange(kept, length)
