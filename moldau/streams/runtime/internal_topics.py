@@ -9,22 +9,19 @@ from contextlib import suppress
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
 from moldau.streams.editing.manifest import checkpoint_topic, manifest_topic
 from moldau.streams.errors import KeysMoved, MissingSourceTopic, NotCopartitioned, StateMismatch
+from moldau.streams.runtime.changelog_configs import CHANGELOG_CONFIGS, create_changelog
 
 logger = logging.getLogger("moldau.streams")
 
-# The active segment is neither compacted nor deleted, so small segments keep the topics small.
+# The active segment is never deleted, so small segments keep the topics small.
 _SEGMENT_BYTES = str(50 << 20)
 # Repartition topics have unlimited retention, because a program may be stopped for a long time. The program purges the
 # records that it has consumed. A tenant's limits may impose a shorter retention. The program then stops if unprocessed
 # records were deleted.
 _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
-# The lag limits how long a deleted row stays in a changelog. Hosted clusters may reject less than seven days.
-_MAX_LAG = "max.compaction.lag.ms"
-_CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES, _MAX_LAG: str(7 * 24 * 3_600_000)}
 
 EnsureTopic = Callable[[str, int, dict[str, str]], int]  # takes a topic, partition count and configs
 
@@ -44,17 +41,22 @@ def require_inputs(cluster: Admin, plan: ExecutionPlan) -> None:
             _require(cluster, topic)
 
 
-def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str] = ()) -> dict[str, int]:
+def prepare_topics(
+    cluster: Admin, plan: ExecutionPlan, deleted: Collection[str] = (), *, message_bytes: int = 0
+) -> dict[str, int]:
     """Create missing internal topics. Return the partition counts of all topics read by the program.
 
-    `deleted` names topics that were just deleted, but that brokers may still list. Raise MissingSourceTopic if an input
-    is missing, KeysMoved or StateMismatch if partition counts do not fit, and KafkaException if a request fails.
+    `deleted` names topics that were just deleted, but that brokers may still list. `message_bytes` is the program's
+    `message.max.bytes`.
+
+    Raise MissingSourceTopic if an input is missing, KeysMoved or StateMismatch if partition counts do not fit, and
+    KafkaException if a request fails.
     """
 
     def ensure(topic: str, partitions: int, configs: dict[str, str]) -> int:
-        if topic in deleted and _create(cluster, topic, partitions, configs):
+        if topic in deleted and _create(cluster, topic, partitions, configs, message_bytes):
             return partitions
-        return ensure_topic(cluster, topic, partitions, configs)
+        return ensure_topic(cluster, topic, partitions, configs, message_bytes)
 
     return _partition_counts(cluster, plan, ensure)
 
@@ -91,7 +93,7 @@ def _partition_counts(
         needed = max(partitions[source] for source in sources)
         if stage.repartition:
             needed = partitions[stage.repartition] = ensure(stage.repartition, needed, _REPARTITION)
-        actual = ensure(stage.changelog, needed, _CHANGELOG)
+        actual = ensure(stage.changelog, needed, CHANGELOG_CONFIGS)
         if actual < needed and not stage.repartition and sources[0] in plan.sources:
             raise KeysMoved(sources[0], actual, needed)
         if actual != needed:
@@ -99,7 +101,7 @@ def _partition_counts(
                 stage.what.name, f"{stage.changelog} has {actual} partitions, but its input has {needed}"
             )
     for topic, sent in plan.sent.items():
-        if (count := ensure(topic, needed := partitions[sent.source], _CHANGELOG)) != needed:
+        if (count := ensure(topic, needed := partitions[sent.source], CHANGELOG_CONFIGS)) != needed:
             raise StateMismatch(sent.path[0].label, f"{topic} has {count} partitions, but its input has {needed}")
     return partitions
 
@@ -131,7 +133,7 @@ def _prepare_join(
     if join.repartition:
         counts[join.repartition] = ensure(join.repartition, count, _REPARTITION)
     if join.copied:
-        counts[join.table] = ensure(join.table, count, _CHANGELOG)
+        counts[join.table] = ensure(join.table, count, CHANGELOG_CONFIGS)
     if len(set(counts.values())) > 1:
         for topic in (join.source, join.what.table.topic):
             if topic in counts and topic not in internal and counts[topic] > min(counts.values()):
@@ -185,10 +187,10 @@ def _partitions(cluster: Admin, topic: str) -> int:
     return len(details.partitions)
 
 
-def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
+def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str], message_bytes: int = 0) -> int:
     """Create the topic if it is missing, and return its partition count."""
     # Check first, because CreateTopics needs the create right even for an existing topic.
-    if not cluster.has_topic(topic) and _create(cluster, topic, partitions, configs):
+    if not cluster.has_topic(topic) and _create(cluster, topic, partitions, configs, message_bytes):
         return partitions
     # Wait for the topic's metadata. Another process may have just created the topic, so some brokers may not know it
     # yet.
@@ -196,27 +198,8 @@ def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str,
     return len(details.partitions)
 
 
-def _create(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> bool:
-    """Create a topic, and return False if it exists.
-
-    The maximum compaction lag is left out if the cluster's default is shorter, or if the cluster rejects it.
-    """
-    required = {name: value for name, value in configs.items() if name != _MAX_LAG}
-    if _MAX_LAG not in configs or _inherits_shorter_lag(cluster, topic, int(configs[_MAX_LAG])):
-        return cluster.create_unless_exists(topic, partitions, -1, required)
-    try:
-        return cluster.create_unless_exists(topic, partitions, -1, configs)
-    except KafkaException as error:
-        # Brokers and their policies reject a config with various codes. Lower codes are the client's, such as timeouts.
-        if error.args[0].code() < ErrorCode.UNKNOWN_SERVER_ERROR:
-            raise
-        reason = error.args[0].str()
-    is_created = cluster.create_unless_exists(topic, partitions, -1, required)
-    if is_created:
-        logger.warning("%s was created without %s, so deleted rows may stay in it: %s", topic, _MAX_LAG, reason)
-    return is_created
-
-
-def _inherits_shorter_lag(cluster: Admin, topic: str, lag_ms: int) -> bool:
-    default = cluster.default_topic_config(topic, _MAX_LAG) or ""
-    return default.isdecimal() and int(default) < lag_ms
+def _create(cluster: Admin, topic: str, partitions: int, configs: dict[str, str], message_bytes: int) -> bool:
+    """Create a topic, and return False if it exists."""
+    if configs is CHANGELOG_CONFIGS:
+        return create_changelog(cluster, topic, partitions, message_bytes)
+    return cluster.create_unless_exists(topic, partitions, -1, configs)

@@ -192,7 +192,8 @@ class StreamWorker(WorkerContext):
 
         Counters carry over from the previous session.
         """
-        partitions = prepare_topics(cluster, self.plan)
+        size_limit = SizeLimit.from_settings(self.connection.settings)
+        partitions = prepare_topics(cluster, self.plan, message_bytes=size_limit.message_bytes)
         publish_views(self.connection, cluster, self.plan.app, self.plan.views, self.plan.outputs)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)
@@ -214,7 +215,6 @@ class StreamWorker(WorkerContext):
         self.session = session
         self._close_stores()
         memory = MemoryBudget(self.options.memory_bytes, self.directory)
-        size_limit = SizeLimit.from_settings(self.connection.settings)
         clock = EngineClock(once=self.once, budget=self._budget, user_loop=self._user_loop, size_limit=size_limit)
         engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
         engine.write_many = session.writer.write_many

@@ -625,9 +625,9 @@ def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
 ) -> None:
     blue, stopping, moving = colliding_payments(served), ShutdownFlag(), threading.Lock()
 
-    def prepare_after_the_move(*arguments: Any) -> Any:
+    def prepare_after_the_move(*arguments: Any, **options: Any) -> Any:
         with moving:  # a program that finds its topic missing stops
-            return prepare_topics(*arguments)
+            return prepare_topics(*arguments, **options)
 
     monkeypatch.setattr("moldau.streams.runtime.worker.prepare_topics", prepare_after_the_move)
     served.topic(served.blue, "out")

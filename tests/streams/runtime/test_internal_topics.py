@@ -59,17 +59,48 @@ def test_a_new_changelog_has_a_compaction_lag_if_possible(tmp_path, caplog, monk
         create(cluster, name, partitions, factor, configs)
 
     monkeypatch.setattr(Admin, "create_topic", create_with_policy)
-    app = App("test")
-    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
-    with small_broker(tmp_path, settings) as broker:
-        address = f"127.0.0.1:{broker.port}"
-        cluster = Admin(Connection.build(address, ""))
-        make_topic(address, "words", 1)
-        prepare_topics(cluster, app.plan())
-        configs = {config.name: config.value for config in cluster.topic_configs("test-counts-changelog")}
+    configs = changelog_configs(tmp_path, settings)
     assert configs["cleanup.policy"] == "compact"
     assert configs["max.compaction.lag.ms"] == str(lag_ms)
     assert ("created without max.compaction.lag.ms" in caplog.text) == bool(rejection)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "message_bytes", "forbidden", "segment_mib", "ratio"),
+    [
+        ({}, 1_000_000, "", 8, "0.3"),
+        ({"log.cleaner.min.cleanable.ratio": "0.1"}, 10_000_000, "", 50, "0.1"),
+        ({}, 1_000_000, "min.cleanable.dirty.ratio", 50, "0.5"),
+    ],
+    ids=["default", "lower ratio and large records", "forbidden"],
+)
+def test_a_new_changelog_is_compacted_early_if_possible(
+    tmp_path, monkeypatch, settings, message_bytes, forbidden, segment_mib, ratio
+):
+    create = Admin.create_topic
+
+    def create_with_policy(cluster, name, partitions, factor, configs):
+        if forbidden in configs:
+            raise KafkaException(KafkaError(KafkaError.POLICY_VIOLATION))
+        create(cluster, name, partitions, factor, configs)
+
+    monkeypatch.setattr(Admin, "create_topic", create_with_policy)
+    configs = changelog_configs(tmp_path, settings, message_bytes)
+    assert configs["segment.bytes"] == str(segment_mib << 20)
+    assert configs["min.cleanable.dirty.ratio"] == ratio
+    assert configs["max.compaction.lag.ms"] == "604800000"
+
+
+def changelog_configs(directory, settings, message_bytes=0):
+    app = App("test")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+    with small_broker(directory, settings) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        cluster = Admin(Connection.build(address, ""))
+        make_topic(address, "words", 1)
+        prepare_topics(cluster, app.plan(), message_bytes=message_bytes)
+        return {config.name: config.value for config in cluster.topic_configs("test-counts-changelog")}
 
 
 class Row(msgspec.Struct):

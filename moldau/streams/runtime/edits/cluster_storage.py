@@ -44,6 +44,7 @@ from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker_context import ProgramContext
+from moldau.streams.state.size_limit import SizeLimit
 
 logger = logging.getLogger("moldau.streams")
 
@@ -266,7 +267,8 @@ class ClusterStorage:
         for topic in old:
             self._lock.check()
             self._cluster.delete_topic(topic.name)
-        prepare_topics(self._cluster, self._plan, deleted=topics)
+        size_limit = SizeLimit.from_settings(self._connection.settings)
+        prepare_topics(self._cluster, self._plan, deleted=topics, message_bytes=size_limit.message_bytes)
         # Wait until the brokers report the new topic ids, which may be after the controller has responded.
         while old and {topic.id for topic in old}.intersection(topic_ids(self._cluster, self._plan).values()):
             self.check_stop()
