@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.events.async_topic import AsyncTopic, LeaderAndEpoch, TopicIdChanged
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.fetch import FetchResponse
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch
@@ -49,6 +51,15 @@ def test_batches_are_appended_and_read(broker: InProcessBroker) -> None:
         topic.close()
 
     asyncio.run(case())
+
+
+def test_a_throttled_fetch_raises_a_retriable_error(broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch) -> None:
+    topic = AsyncTopic(connection_to(broker.port), "orders")
+    topic.leaders = [LeaderAndEpoch(("127.0.0.1", broker.port), 0)]
+    monkeypatch.setattr(topic, "_ask_leader", AsyncMock(return_value=FetchResponse(throttle_time_ms=1)))
+    with pytest.raises(KafkaError, match="quota") as caught:
+        asyncio.run(topic.fetch(0, 0))
+    assert caught.value.code.retriable
 
 
 def test_opening_a_missing_topic_raises_not_found(broker: InProcessBroker) -> None:
