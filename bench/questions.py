@@ -109,8 +109,13 @@ QUESTIONS = (
         further=(Question("p99 and CPU", "live-pathway", "p99|CPU", 2.0, suffixes=_LIVE_CASES),),
     ),
     Question("Live count, delay and CPU", "live-kafka-streams", "p50|CPU", 1.0),
-    Question("Live join with two processes", "live-two-processes", "p50", 4.0),
-    Question("PostgreSQL commit to view", "live-capture", "p50", 2.5),
+    Question(
+        "Live join from PostgreSQL, or with two processes",
+        "live-capture",
+        "p50",
+        2.5,
+        further=(Question("two processes", "live-two-processes", "p50", 4.0),),
+    ),
     Question("One of 100 views, delay and CPU", "live-100-views", "p50|CPU", 1.5),
     Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
@@ -130,6 +135,7 @@ QUESTIONS = (
     Question("Appending events, 1 writer", "events-append-1", "1 client", 1.3, in_readme=True),
     Question("Appending events, 32 writers", "events-append-32", "32 clients", 5.0, in_readme=True),
     Question("A projection of events", "projection-postgresql-event", "per event", 5.0),
+    Question("Readers on 12 partitions, delay and CPU", "readers-12-partitions", "p50|CPU", 1.5),
 )
 MAIN_ROWS = frozenset(row for question in QUESTIONS for row in question.rows)
 
