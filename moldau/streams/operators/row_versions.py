@@ -12,16 +12,17 @@ looked up by time. Dropped records are counted and reported only by the normal a
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial, reduce
+from functools import cache, partial, reduce
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.aggregation.elements import GROUP, SIGN
+from moldau.streams.aggregation.elements import SIGN
 from moldau.streams.aggregation.stored.stored_groups import StoredGroups, key_of_group
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, numbered_batch
+from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import RowVersionsNode
@@ -155,16 +156,19 @@ class VersionAggregator:
         try:
             records = numbered_batch(frame, self._what.of, values)
             records.with_fields(self._what.columns)
-            versions, rows, firsts = groups.grouped(records, [GROUP_KEY, SINCE])
+            versions, rows = groups.grouped(records, [GROUP_KEY, SINCE])
             changes = groups.changes(rows)
         except RECORD_ERRORS as error:
             yield from self._bisect(frame, expires_ms, error)
             return
-        for version, key, time in zip(versions, firsts[GROUP_KEY].to_list(), firsts[SINCE].to_list(), strict=True):
+        assert rows.groups is not None
+        keys, times = take_columns([frame[GROUP_KEY], frame[SINCE]], rows.groups.firsts)
+        group_cells = cache(partial(groups.cells, rows))
+        for version, key, time in zip(versions, keys.to_list(), times.to_list(), strict=True):
             try:
-                batch = groups.prepare_changes([version], changes)
+                batch = groups.prepare_changes([version], changes, group_cells)
             except RECORD_ERRORS as error:
-                yield from self._bisect(frame.filter(rows.frame[GROUP] == version.number), expires_ms, error)
+                yield from self._bisect(frame.filter(rows.groups.numbers == version.number), expires_ms, error)
                 continue
             is_deleted = batch.new[0][1] <= 0
             old = groups.result(version.group, batch.old[0]) if self._retracts or is_deleted else None

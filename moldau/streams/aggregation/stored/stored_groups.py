@@ -136,7 +136,7 @@ class StoredGroups:
         self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
 
     def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows]:
-        """Divide a batch into groups of rows that are equal in the columns `by`, of which the first is GROUP_KEY.
+        """Divide a batch into groups of rows that are equal in the columns `by`, which include GROUP_KEY.
 
         Return a summary of each group's change, and the rows with their group numbers.
         """
