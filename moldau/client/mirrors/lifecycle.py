@@ -19,11 +19,13 @@ from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.protocol.mirrors import (
     COPYING,
     MIRRORING,
+    SCHEMAS_TOPIC,
     STOPPED,
     STOPPING,
     WAITING,
     MirrorConfig,
     is_copied,
+    is_private_copy,
     is_selected,
     mirror_config,
 )
@@ -76,6 +78,8 @@ def fresh_status(control: ClusterMirrorControl) -> MirrorStatus:
 
 def selects(config: MirrorConfig, topic: str) -> bool:
     """Return whether a mirror's patterns select the topic that has this name in the local cluster."""
+    if is_private_copy(config, topic):
+        return is_selected(config, SCHEMAS_TOPIC)
     prefix = config.tenant and config.tenant + NAME_SEPARATOR
     return topic.startswith(prefix) and is_selected(config, topic.removeprefix(prefix))
 

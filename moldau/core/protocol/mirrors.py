@@ -22,6 +22,7 @@ SOURCE_TENANTS = "status.tenants"
 AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
 SCHEMAS_TOPIC = "_schemas"
+_PRIVATE_PREFIX = "__mirror."  # no tenant can have this prefix
 SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
@@ -85,6 +86,17 @@ class MirrorConfig:
         "topic.configs.local", (), doc="Topic settings that are set here and not copied, such as retention.ms."
     )
     tenant: str = option("tenant", "", doc="The tenant that receives the copies. It cannot be changed.")
+    subjects: str = option(
+        "schemas.subjects",
+        "",
+        doc="With `tenant` and `topics`, a regular expression for subjects that the tenant gets in addition to the "
+        "subjects of its topics.",
+    )
+    copies_raw_schemas: bool = option(
+        "schemas.raw",
+        False,
+        doc="With `tenant` and `topics`, whether the tenant gets the topic `_schemas` with all schemas of the source.",
+    )
     replication_factor: int = int32_option(
         "replication.factor",
         0,
@@ -124,11 +136,31 @@ def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
     return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
+def selects_schemas(config: MirrorConfig) -> bool:
+    """Return whether a mirror gives its tenant only some of the source's schemas."""
+    return bool(config.tenant) and config.topics != ALL_TOPICS and not config.copies_raw_schemas
+
+
+def private_schemas_topic(tenant: str, tenant_id: str) -> str:
+    """Return the name of the copy of `_schemas` that is kept for a tenant, but that the tenant cannot read.
+
+    The name contains the tenant's id, so that a later tenant with the same name gets nothing from this copy.
+    """
+    return f"{_PRIVATE_PREFIX}{tenant}.{tenant_id}.{SCHEMAS_TOPIC}"
+
+
+def is_private_copy(config: MirrorConfig, topic: str) -> bool:
+    """Return whether a local topic is the copy of `_schemas` that a mirror keeps outside its tenant."""
+    return bool(config.tenant) and topic.startswith(f"{_PRIVATE_PREFIX}{config.tenant}.")
+
+
 def is_selected(config: MirrorConfig, topic: str) -> bool:
     """Return whether a mirror's patterns select the topic that has this name at the source.
 
     The schemas topics of the cluster and of its tenants are selected even if `topics` does not match them.
     """
+    if selects_schemas(config) and topic.startswith(_PRIVATE_PREFIX):
+        return False
     tenant, _, own_name = topic.partition(".")
     has_schemas = topic == SCHEMAS_TOPIC or (own_name == SCHEMAS_TOPIC and tenant in config.source_tenants)
     is_included = has_schemas or re.fullmatch(config.topics, topic) is not None

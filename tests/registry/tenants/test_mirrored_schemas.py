@@ -8,12 +8,17 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 from moldau.cli.main import run
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.metadata import all_topics
 from moldau.client.admin.tenants import create_tenant
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState
@@ -22,6 +27,7 @@ from moldau.registry.store.topic import RegistryView
 from moldau.registry.tenants import mirrored_schemas
 from moldau.registry.tenants.decisions import TenantSchemaLimits, inside_tenant
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected
+from moldau.serialization.wire_format import prefix
 from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.mirrors import mirror_control, promote_mirror, start_mirror, wait_until_caught_up
 from tests.support.security.authorized_broker import SETTINGS
@@ -75,7 +81,8 @@ class RegistrySite:
         broker = ThreadedBroker(
             directory, {**SETTINGS, "super.users": "User:alice", "group.initial.rebalance.delay.ms": "0"}
         )
-        self.connection = connection = Connection.build(None, "", overrides=add_sasl(broker).librdkafka())
+        self.login = add_sasl(broker).librdkafka()
+        self.connection = connection = Connection.build(None, "", overrides=self.login)
         self.bootstrap = stack.enter_context(broker).bootstrap
         create_tenant(connection, "red", {"admins": "User:ann"})
         set_password(connection, "red/ann", "secret", [SHA256])
@@ -139,3 +146,78 @@ def test_the_schemas_of_a_cluster_move_into_a_tenant(sites) -> None:
     wait_until(lambda: is_writable(new.red), "the tenant's schemas are writable")
     assert [new.red.schema(id).text for id in (1, 2)] == ['"int"', '"long"']
     assert new.operator.subjects() == []
+
+
+def write_record(site: RegistrySite, topic: str, schema_id: int) -> None:
+    Admin(site.connection).create_unless_exists(topic, 1, 1, {})
+    producer = site.connection.producer({"enable.idempotence": False})
+    producer.produce(topic, prefix(schema_id) + b"\x02")
+    assert producer.flush(60) == 0
+
+
+def commit_offset(site: RegistrySite, group: str, topic: str) -> None:
+    consumer = Consumer({**site.login, "group.id": group})
+    consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+    consumer.close()
+
+
+def topics_and_groups(site: RegistrySite, tenant: str) -> tuple[list[str], list[str]]:
+    """Return what the tenant's administrator sees."""
+    login = site.login | {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": f"{tenant}/ann"}
+    with BrokerPool(Connection.build(None, "", overrides=login)) as brokers:
+        groups = brokers.any.ask(ListGroupsRequest(), ListGroupsResponse).groups
+        return sorted(all_topics(brokers)), sorted(group.group_id for group in groups)
+
+
+def wait_for_subjects(client: RegistryClient, *subjects: str) -> None:
+    wait_until(lambda: client.subjects() == list(subjects), state=client.subjects)
+
+
+@pytest.mark.slow
+def test_two_teams_get_only_their_own_schemas_and_groups(sites) -> None:
+    old, new = sites
+    create_tenant(new.connection, "blue", {"admins": "User:ann"})
+    set_password(new.connection, "blue/ann", "secret", [SHA256])
+    write_record(old, "red._schemas", 0)
+    commit_offset(old, "schema-backup", "_schemas")
+    for schema_id, team, schema in ((1, "red", '"int"'), (2, "blue", '"long"')):
+        old.operator.register(f"{team}-orders-value", schema)
+        write_record(old, f"{team}-orders", schema_id)
+        commit_offset(old, f"{team}-billing", f"{team}-orders")
+        start_mirror(new.bootstrap, old.bootstrap, {"tenant": team, "topics": f"{team}-.*"}, name=team)
+    wait_for_subjects(new.red, "red-orders-value")
+    promote_mirror(new.bootstrap, name="red")
+    old.operator.register("com.blue.Late", '"bytes"')
+    with mirror_control(new.bootstrap, "blue") as control:
+        control.alter({"schemas.subjects": r"com\.blue\..*"})
+    promote_mirror(new.bootstrap, name="blue")
+    with RegistryClient(new.registry.url, user="blue/ann", password="secret") as blue:
+        wait_until(lambda: is_writable(new.red) and is_writable(blue), "both tenants' schemas are writable")
+        assert blue.subjects() == ["blue-orders-value", "com.blue.Late", "new-value"]
+        assert blue.schema(2).text == '"long"'
+    assert new.red.subjects() == ["new-value", "red-orders-value"]
+    with pytest.raises(RegistryRejected, match="not found"):
+        new.red.request("GET", "/schemas/ids/2")
+    for team in ("red", "blue"):
+        assert topics_and_groups(new, team) == ([f"{team}-orders"], [f"{team}-billing"])
+
+
+@pytest.mark.slow
+def test_a_tenant_loses_its_raw_copy_but_keeps_the_schemas_in_use(sites) -> None:
+    """With `schemas.raw`, a mirror stores what release 0.5 stored."""
+    old, new = sites
+    for subject, schema in (("com.red.Order", '"int"'), ("orders-key", '"long"'), ("secret-value", '"bytes"')):
+        old.operator.register(subject, schema)
+    write_record(old, "orders", 1)
+    start_mirror(new.bootstrap, old.bootstrap, {"tenant": "red", "topics": "orders", "schemas.raw": "true"})
+    wait_until_caught_up(new.bootstrap)
+    wait_for_subjects(new.red, "com.red.Order", "orders-key", "secret-value")
+    assert topics_and_groups(new, "red") == (["_schemas", "orders"], [])
+    with mirror_control(new.bootstrap) as control:
+        control.alter({"schemas.raw": "false"})
+    wait_for_subjects(new.red, "com.red.Order", "orders-key")
+    old.operator.register("com.red.Order", '"double"')
+    promote_mirror(new.bootstrap)
+    wait_until(lambda: is_writable(new.red), "the tenant's schemas are writable")
+    assert [new.red.schema(id).text for id in (1, 2, 4)] == ['"int"', '"long"', '"double"']
+    assert topics_and_groups(new, "red") == (["orders"], [])

@@ -130,7 +130,7 @@ def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[s
     for key in config.local_configs:
         if key not in topic_options() or key in (CONDITION, FORCED_EPOCH):
             raise ConfigError(f"topic.configs.local: {key} is not a topic setting that may differ from the source.")
-    for pattern in (config.topics, config.excluded_topics, config.transient_topics):
+    for pattern in (config.topics, config.excluded_topics, config.transient_topics, config.subjects):
         try:
             re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:

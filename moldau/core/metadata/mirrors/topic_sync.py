@@ -1,7 +1,7 @@
 """Decides how a mirror creates or updates its copy of a source topic.
 
-The copy has the source's topic id. Its leader epoch is never below the source's. The copied batches keep the source's
-epochs, and followers and consumers reject an epoch that is higher than the partition's current one.
+The copy's leader epoch is never below the source's. The copied batches keep the source's epochs, and followers and
+consumers reject an epoch that is higher than the partition's current one.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import change_records, topic_config_problem, topic_options
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
-from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.metadata.topics.partition_creation import NewPartitions, decide_partition_creation
 from moldau.core.metadata.topics.replica_placer import usable_brokers
@@ -39,7 +39,7 @@ class SourceTopic(NamedTuple):
     """A topic at a mirror's source."""
 
     name: str
-    id: bytes
+    id: bytes  # as translated for the copy
     leader_epochs: tuple[int, ...]  # by partition
     replication_factor: int
     overrides: Mapping[str, str]  # the configs that are set on the topic itself
@@ -56,11 +56,7 @@ class TopicSync:
     defaults: TopicDefaults
     random: Callable[[int], bytes]
     wall_ms: int
-
-    @property
-    def name(self) -> str:
-        """The topic's name in this cluster."""
-        return name_prefix(self.config) + self.source.name
+    name: str  # the topic's name in this cluster
 
     def delete_replaced(self, image: MetadataImage, _policy: TenantTopicPolicy) -> Outcome:
         """Delete the local copy of a topic that the source has recreated, if the copy is safe to discard.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import re
 from dataclasses import asdict
 from typing import TYPE_CHECKING
@@ -14,7 +15,8 @@ from moldau.core.metadata.configs.config_view import ConfigSource
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import ResourceType
-from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, topics_of
+from moldau.core.metadata.mirrors.topic_mapping import is_misplaced, local_name, translate_id
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.describe_configs import (
@@ -34,6 +36,7 @@ from moldau.core.protocol.mirrors import (
     SyncReport,
     is_selected,
 )
+from moldau.core.protocol.stored.metadata import RemoveTopicRecord
 from moldau.core.server.mirror.access_sync import SourceTenants, copy_acls, read_tenants
 from moldau.core.server.mirror.group_config_sync import GroupConfigSync
 from moldau.core.server.mirror.source import MirrorSource, error_name
@@ -44,6 +47,8 @@ from moldau.security.tenants.tenant import owner_of
 
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
+
+log = logging.getLogger("moldau.mirror")
 
 TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
 # These topics are not mirrored, because their content is valid only in the cluster that wrote it.
@@ -89,6 +94,7 @@ class MetadataSync:
         if not tenants.are_hidden and not too_long(names := ",".join(tenants.shares)):
             self._set_status(SOURCE_TENANTS, names)
         problems = yield from self._sync_topics(metadata, tenants)
+        problems += self._delete_misplaced(metadata)
         if mirror_of(controller.latest, SCHEMAS_TOPIC) == source.name:
             problems += self._store_schemas_ids(tenants)
         if source.config.copies_acls:
@@ -123,6 +129,25 @@ class MetadataSync:
                     problems.append(problem)
         return problems
 
+    def _delete_misplaced(self, metadata: MetadataResponse) -> list[MirrorProblem]:
+        """Delete the copies of schemas that are in the wrong place. Report those that cannot be replaced."""
+        config = self._source.config
+        image = self._controller.latest
+        source_ids = {topic.topic_id for topic in metadata.topics if topic.partitions}
+        problems = []
+        for topic in topics_of(image, self._source.name):
+            if not is_misplaced(config, topic.name):
+                continue
+            successor = local_name(image, config, SCHEMAS_TOPIC)
+            if translate_id(config, topic.name, topic.id) not in source_ids or not mirror_of(image, successor):
+                text = f"topic {topic.name} has unselected schemas, but may be their only copy; save and delete it"
+                problems.append(MirrorProblem(text))
+            elif self._append([RemoveTopicRecord(topic_id=topic.id)]):
+                log.warning(
+                    "mirror %s: deleted the copy %s; see the setting schemas.raw", self._source.name, topic.name
+                )
+        return problems
+
     def _store_schemas_ids(self, tenants: SourceTenants) -> list[MirrorProblem]:
         """Store each tenant's id from the source cluster. The id is needed to find the tenant's copied schemas."""
         if tenants.are_hidden:
@@ -140,10 +165,10 @@ class MetadataSync:
     def _is_selected(self, topic: MetadataResponseTopic) -> bool:
         """Return whether a topic of the source belongs to the mirror. An existing copy stays until it is deleted."""
         config, name = self._source.config, topic.name or ""
-        local_name = name_prefix(config) + name
-        if mirror_of(self._controller.latest, local_name) == self._source.name:
+        copy_name = local_name(self._controller.latest, config, name)
+        if mirror_of(self._controller.latest, copy_name) == self._source.name:
             return True
-        if topic.is_internal or name in INTERNAL_TOPICS or local_name == self._env.configs.audit.topic:
+        if topic.is_internal or name in INTERNAL_TOPICS or copy_name == self._env.configs.audit.topic:
             return False
         return is_selected(config, name) and not _OF_ONE_CLUSTER.fullmatch(name)
 
@@ -152,13 +177,15 @@ class MetadataSync:
         if configs.error_code or not topic.partitions:
             why = error_name(configs.error_code or topic.error_code)
             return MirrorProblem(f"the source does not describe the settings of topic {topic.name}: {why}")
-        if holders := self._stale_holders(topic.topic_id):
+        copy_name = local_name(self._controller.latest, self._source.config, configs.resource_name)
+        copy_id = translate_id(self._source.config, copy_name, topic.topic_id)
+        if holders := self._stale_holders(copy_id):
             text = f"topic {topic.name} is copied again once broker {min(holders)} has deleted its old replica"
             return MirrorProblem(f"{text}; if that broker is down, start or unregister it")
         rows = [row for row in configs.configs if row.value is not None]
         original = SourceTopic(
             configs.resource_name,
-            topic.topic_id,
+            copy_id,
             tuple(partition.leader_epoch for partition in topic.partitions),
             min(len(partition.replica_nodes) for partition in topic.partitions),
             {row.name: row.value or "" for row in rows if row.config_source == ConfigSource.TOPIC},
@@ -166,7 +193,7 @@ class MetadataSync:
         )
         env, source, controller = self._env, self._source, self._controller
         defaults = controller.settings.defaults
-        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
+        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms(), copy_name)
         for step in (sync.delete_replaced, sync.create_or_adopt, sync.add_partitions, sync.update_configs):
             outcome = step(controller.latest, controller.topic_policy())
             if isinstance(outcome, MirrorProblem):

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import LONG_MAX
-from moldau.core.metadata.mirrors.mirrored_topics import name_prefix
+from moldau.core.metadata.mirrors.topic_mapping import is_misplaced, source_name, translate_id
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
-from moldau.core.protocol.mirrors import COPYING, MIRRORING, ORPHANED, MirrorProblem
+from moldau.core.protocol.mirrors import COPYING, MIRRORING, ORPHANED, MirrorProblem, is_private_copy
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import LATEST, FetchingBroker, ReplicaFetcher
 from moldau.core.replication.replica_manager import ReplicaManager
@@ -36,9 +36,11 @@ class RecordCopier:
         self._env = env
         self._replicas = replicas
         self._source = source
-        self._prefix = name_prefix(source.config)
         self.partitions: list[MirroredPartition] = []
         self._names: dict[bytes, str] = {}  # the topics' names at the source, by topic id
+        # These two translate the topic id of a private copy of `_schemas`. All other copies have the source's ids.
+        self._source_ids: dict[bytes, bytes] = {}
+        self._local_ids: dict[bytes, bytes] = {}
         self._leaders: dict[MirroredPartition, int] = {}  # the source's leader of each partition that is being fetched
         self._fetchers: dict[int, ReplicaFetcher[MirroredPartition]] = {}
         self._measuring: set[int] = set()  # the source's brokers that are being asked for their end offsets
@@ -51,6 +53,9 @@ class RecordCopier:
         config = self._source.config
         known = {mirrored.partition: mirrored for mirrored in self.partitions}
         led = [partition for partition in self._replicas.all() if partition.log.config.mirror == self._source.name]
+        if config.state == MIRRORING and any(is_private_copy(config, partition.topic) for partition in led):
+            # While one copy of `_schemas` replaces another, both exist. A fetch can name the topic only once.
+            led = [partition for partition in led if not is_misplaced(config, partition.topic)]
         if any(partition not in known for partition in led):
             self.job.run_soon()
         self.partitions = [
@@ -61,7 +66,13 @@ class RecordCopier:
         ]
         for mirrored in known.values():
             self._unassign(mirrored)
-        self._names = {partition.topic_id: partition.topic.removeprefix(self._prefix) for partition in led}
+        self._names = {partition.topic_id: source_name(config, partition.topic) for partition in led}
+        self._source_ids = {
+            partition.topic_id: translate_id(config, partition.topic, partition.topic_id)
+            for partition in led
+            if is_private_copy(config, partition.topic)
+        }
+        self._local_ids = {source_id: local_id for local_id, source_id in self._source_ids.items()}
         self._throttle.rate = config.bytes_per_second or LONG_MAX
         if config.state != MIRRORING:
             self.stop()
@@ -100,6 +111,8 @@ class RecordCopier:
                     self._unassign(mirrored)
                     mirrored.note_error(str(error))
             raise
+        for described in metadata.topics:
+            described.topic_id = self._local_ids.get(described.topic_id, described.topic_id)
         topics = {topic.name: topic for topic in metadata.topics}
         missing = [id for id, name in self._names.items() if name in topics and _is_gone(id, topics[name])]
         self._misses = {id: self._misses.get(id, 0) + 1 for id in missing}
@@ -183,15 +196,16 @@ class RecordCopier:
         self._source.send(leader, ListOffsetsRequest(CONSUMER, topics=list(topics.values())), responded)
 
     def _send(self, leader: int, request: Any, then: Callable[[Any], None], _timeout_ms: int) -> None:
-        """Send a fetcher's Fetch or ListOffsets request to the source, with the source's topic names."""
+        """Send a fetcher's Fetch or ListOffsets request to the source, with the source's topic names and ids."""
         if not isinstance(request, FetchRequest):
-            request.topics[0].name = request.topics[0].name.removeprefix(self._prefix)
+            request.topics[0].name = source_name(self._source.config, request.topics[0].name)
             self._source.send(leader, request, then)
             return
         # Apache Kafka 3.0 identifies the topics of a fetch by name, and later versions do so by id.
         topics: list[FetchTopic | ForgottenTopic] = [*request.topics, *request.forgotten_topics_data]
         for topic in topics:
             topic.topic = self._names.get(topic.topic_id, "")
+            topic.topic_id = self._source_ids.get(topic.topic_id, topic.topic_id)
         request.max_bytes = min(request.max_bytes, self._throttle.rate // RESPONSES_PER_SECOND + 1)
         self._source.send(leader, request, partial(self._fetched, leader, then), "fetch")
 
@@ -205,6 +219,8 @@ class RecordCopier:
                 mirrored.note_error(f"cannot fetch from the source's broker {where}: {cause}")
             self.job.run_soon()
         else:
+            for topic in outcome.responses:
+                topic.topic_id = self._local_ids.get(topic.topic_id, topic.topic_id)
             if outcome.responses and outcome.responses[0].topic:
                 ids = {name: id for id, name in self._names.items()}
                 for topic in outcome.responses:

@@ -39,7 +39,8 @@ STORED = [
 
 def synced(image: MetadataImage, mirror: str = "old", **changes: Any) -> Any:
     """Return the image after one sync with a changed SOURCE, or the first problem."""
-    sync = TopicSync(mirror, CONFIG, SOURCE._replace(**changes), TopicDefaults(), Random(), 0)
+    source = SOURCE._replace(**changes)
+    sync = TopicSync(mirror, CONFIG, source, TopicDefaults(), Random(), 0, source.name)
     for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
         outcome = step(image, TenantTopicPolicy(image, LogConfig()))
         if isinstance(outcome, MirrorProblem):
@@ -119,7 +120,7 @@ def test_only_a_programs_changelog_is_replaced(name: str, policy: str, manifest_
     image = synced(with_brokers(), manifest_mirror, name="my-shop-program-manifest", id=b"m" * 16)
     image = synced(image, name=name, overrides=configs)
     recreated = SOURCE._replace(name=name, id=b"x" * 16, overrides=configs)
-    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0)
+    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0, name)
     assert bool(sync.delete_replaced(image, TenantTopicPolicy(image, LogConfig()))) == is_replaced
 
 
