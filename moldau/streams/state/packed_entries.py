@@ -150,7 +150,8 @@ class PackedEntries:
         flags = self.flags[:stop] & (REPLACED if with_deletions else REPLACED | DELETED)
         replaced_later = np.array(self._history[len(self._history) - (self.count - stop) :], np.int64)
         flags[replaced_later[(replaced_later > 0) & (replaced_later < stop)]] &= DELETED
-        return np.logical_not(flags)
+        is_latest: Flags = flags == 0
+        return is_latest
 
     def append(self, key: bytes, value: bytes | None) -> None:
         """Add an entry. None marks its key as deleted."""

@@ -74,7 +74,7 @@ def find_entries(
             while slots[at]:
                 if slots[at] & ~entry_mask == tag:
                     entry = slots[at] & entry_mask
-                    begin = np.int64(bounds[2 * entry])
+                    begin: Any = np.int64(bounds[2 * entry])
                     if bounds[2 * entry + 1] - begin == size and are_equal(data, begin, keys, begins[index], size):
                         break
                 at = at + 1 & mask
