@@ -1,8 +1,10 @@
 """Compaction keeps changelogs near the size of the live state, and erases deleted rows from them."""
 
 import json
-from contextlib import suppress
+import time
+from contextlib import closing, suppress
 from random import Random
+from statistics import median
 from typing import NamedTuple
 
 import msgspec
@@ -11,7 +13,11 @@ import pytest
 from moldau import streams
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.streams.runtime.changelog_buffer import CHUNK_RECORDS_MIN
+from moldau.streams.runtime.state_restorer import StateRestorer
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from tests.support import peer
 from tests.support.apps.connect_cluster import committed_records
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -25,12 +31,14 @@ ORDERS = 2 * CHUNK_RECORDS_MIN
 CUSTOMERS = 500
 ROUNDS = 12
 SEGMENT_BYTES = 32 << 10
+DEFAULT_SEGMENT_BYTES = 8 << 20
 MARKER = "erase-me"
 SCRIPT = """
 CREATE TABLE orders (id TEXT PRIMARY KEY, customer TEXT, note TEXT);
 CREATE TABLE customers (name TEXT PRIMARY KEY, city TEXT);
 CREATE MATERIALIZED VIEW joined AS SELECT id, note, city FROM orders JOIN customers ON customer = name;
-CREATE MATERIALIZED VIEW extremes AS SELECT customer, min(note) AS low, max(note) AS high FROM orders GROUP BY customer;
+CREATE MATERIALIZED VIEW extremes AS
+SELECT customer, min(substr(note, 1, 40)) AS low, max(substr(note, 1, 40)) AS high FROM orders GROUP BY customer;
 """
 
 
@@ -50,6 +58,7 @@ class Size(NamedTuple):
     live_records: int
     bytes: int
     live_bytes: int
+    tombstone_bytes: int
 
     @property
     def is_bounded(self):
@@ -60,7 +69,7 @@ class Size(NamedTuple):
 class Shop:
     """A program with joins and an aggregation, and the current rows of its inputs."""
 
-    def __init__(self, broker, state):
+    def __init__(self, broker, state, settings):
         self.data_dir = broker.data_dir
         self.connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         self.cluster = Admin(self.connection)
@@ -71,7 +80,7 @@ class Shop:
             "state.dir": str(state),
             "moldau.snapshot.interval.ms": "0",  # each run restores from the changelogs
             "compression.type": "none",  # so that the segment files can be searched
-            "batch.size": str(SEGMENT_BYTES // 2),
+            **settings,
         }
         self.app = streams.App("shop", bootstrap_servers=self.connection.bootstrap, settings=settings)
         self.app.sql(SCRIPT)
@@ -95,12 +104,13 @@ class Shop:
         for topic in (table, f"py-{table}"):
             self.producer.produce(topic, row and msgspec.json.encode(row), key)
 
-    def update(self, *, orders=0, customers=0):
+    def update(self, *, orders=0, customers=0, note_bytes=40):
         """Change the first rows of both tables, and run the program until it has processed them."""
         for number in range(customers):
             self.put("customers", f"c{number}", Customer(self.dice.randbytes(40).hex()))
         for number in range(orders):
-            self.put("orders", f"o{number}", Order(f"c{self.dice.randrange(CUSTOMERS)}", self.dice.randbytes(20).hex()))
+            note = self.dice.randbytes(note_bytes // 2).hex()
+            self.put("orders", f"o{number}", Order(f"c{self.dice.randrange(CUSTOMERS)}", note))
         assert self.producer.flush(60) == 0
         self.app.run(http="", once=True)
 
@@ -118,7 +128,41 @@ class Shop:
         records = committed_records(self.connection, topic)
         # A record needs at least seven bytes besides its key and value.
         live = [7 + len(key) + len(value) for key, value in dict(records).items() if value is not None]
-        return Size(len(records), len(live), len(self.stored(topic)), sum(live))
+        tombstones = [7 + len(key) for key, value in dict(records).items() if value is None]
+        return Size(len(records), len(live), len(self.stored(topic)), sum(live), sum(tombstones))
+
+    def size_with_defaults(self, topic):
+        """Wait until the changelog is within the bound of the default settings, and return its size."""
+        size = self.size(topic)
+        # At the last compaction, a view's state may also have had held results.
+        bound = max(3 * size.live_bytes, 1.5 * (size.live_bytes + size.tombstone_bytes) + DEFAULT_SEGMENT_BYTES)
+        if size.bytes <= bound:
+            return size
+        return wait_until(
+            lambda: (now := self.size(topic)).bytes <= bound and now, topic, state=lambda: self.size(topic)
+        )
+
+    def restore_seconds(self, topic):
+        """Return the CPU time of restoring a store from a topic."""
+        store = KeyedStore(packed=True)
+        snapshots = StateSnapshotManager("", 0, fingerprints=dict)
+        with closing(StateRestorer(BulkReader(self.connection, max_wait_ms=10), lambda: None)) as restorer:
+            (changelog,) = restorer.changelogs([(topic, 0)], snapshots, str).values()
+            began_s = time.thread_time()
+            for batch in changelog.batches():
+                store.restore(batch)
+            return time.thread_time() - began_s
+
+    def restore_factor(self, topic):
+        """Return the time of a restore, divided by that from a topic with only the live records."""
+        live = f"{topic}-live"
+        make_topic(self.connection.bootstrap, live, 1)
+        producer = self.connection.producer({"compression.type": "none"})
+        for key, value in dict(committed_records(self.connection, topic)).items():
+            if value is not None:
+                producer.produce(live, value, key)
+        assert producer.flush(60) == 0
+        return median(self.restore_seconds(topic) / self.restore_seconds(live) for _ in range(5))
 
     def compacted_size(self, topic):
         """Wait until the changelog is within its bound, and return its size."""
@@ -138,27 +182,48 @@ class Shop:
         assert self.results("offers", "note", "city") == joined
         notes = {}
         for order in orders:
-            notes.setdefault(order.customer, []).append(order.note)
+            notes.setdefault(order.customer, []).append(order.note[:40])
         extremes = sorted((customer, min(texts), max(texts)) for customer, texts in notes.items())
         assert self.results("extremes", "customer", "low", "high") == extremes
 
 
 @pytest.fixture(params=["moldau", "kafka"])
-def shop(request, tmp_path):
+def broker(request, tmp_path):
     if request.param == "kafka" and (reason := peer.missing()):
         pytest.skip(reason)
     kind = peer.ApacheKafka if request.param == "kafka" else MoldauBroker
     cleaner = {"log.cleaner.backoff.ms": "100", "log.cleaner.dedupe.buffer.size": str(4 << 20)}
     with kind(tmp_path, {**SMALL_INTERNAL_TOPICS, **cleaner}) as broker:
-        yield Shop(broker, tmp_path / "state")
+        yield broker
 
 
-def test_changelogs_stay_small_and_lose_deleted_rows(shop):
+@pytest.mark.alone
+def test_default_settings_bound_the_size_and_the_restore(broker, tmp_path):
+    shop = Shop(broker, tmp_path / "state", {})
+    sizes = {topic: [] for topic in shop.changelogs}
+    shop.update(orders=3 * ORDERS, customers=CUSTOMERS, note_bytes=1500)
+    for _ in range(8):
+        shop.update(orders=ORDERS, note_bytes=1500)
+        for topic, history in sizes.items():
+            history.append(shop.size_with_defaults(topic))
+    factors = {}
+    for topic, history in sizes.items():
+        last = history[-1]
+        if last.live_bytes < DEFAULT_SEGMENT_BYTES:
+            continue
+        records = max(size.records / size.live_records for size in history)
+        stored = max(size.bytes / size.live_bytes for size in history)
+        restore = shop.restore_factor(topic)
+        print(f"{topic}: {records:.1f} times the live records, {stored:.1f} the bytes, {restore:.1f} the restore time")
+        factors[topic] = max(stored, restore)
+    assert len(factors) >= 4
+    assert max(factors.values()) <= 3, factors
+    shop.check_results()
+
+
+def test_changelogs_stay_small_and_lose_deleted_rows(broker, tmp_path):
+    shop = Shop(broker, tmp_path / "state", {"batch.size": str(SEGMENT_BYTES // 2)})
     shop.configure({"internal.segment.bytes": str(SEGMENT_BYTES), "delete.retention.ms": "100"})
-    # Each update of `min` or `max` leaves a tombstone, which survives one compaction. With the default dirty ratio,
-    # that changelog reaches about four times its live state.
-    extremes = "shop-extremes-groups-changelog"
-    shop.cluster.alter_topic(extremes, {"min.cleanable.dirty.ratio": "0.3"}, (), validate_only=False)
     shop.put("customers", MARKER, Customer(MARKER))
     shop.put("orders", f"{MARKER}-1", Order(MARKER, MARKER))
     shop.put("orders", f"{MARKER}-2", Order("c0", MARKER))
