@@ -31,6 +31,7 @@ from tools.affected_tests import affected_tests, changed_files
 # Each of these folders is a job, without the listed folders below it. Those that wait most come first, and short ones
 # that only compute come last, so that no core idles at the end.
 FOLDERS = (
+    "tests/soak",
     "tests/manual",
     "tests/connect/cdc/mysql",
     "tests/durability/tiered",

@@ -1,0 +1,1 @@
+"""The platform, the load and the measurements of the soak test."""
