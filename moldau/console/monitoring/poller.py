@@ -17,10 +17,15 @@ def poll_until(stopped: Event, site: Site) -> None:
     """Poll the cluster of each active login, and close expired sessions, until `stopped` is set."""
     while not stopped.wait(EVERY_S):
         site.sessions.expire_idle()
-        for login in site.sessions.logins():
-            try:
-                if not stopped.is_set() and not login.ended.is_set() and monitor_of(login).is_due():
-                    latest_snapshot(login)
-                    login_pipeline(site, login)
-            except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
-                log.debug("cannot poll %s: %s", login.target.name, error)
+        _poll_logins(stopped, site)
+
+
+def _poll_logins(stopped: Event, site: Site) -> None:
+    """Poll each login that is due. Returning releases the last login, whose password must not outlive its logout."""
+    for login in site.sessions.logins():
+        try:
+            if not stopped.is_set() and not login.ended.is_set() and monitor_of(login).is_due():
+                latest_snapshot(login)
+                login_pipeline(site, login)
+        except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
+            log.debug("cannot poll %s: %s", login.target.name, error)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from threading import Event
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,3 +35,21 @@ def test_every_login_in_use_is_polled_despite_errors_until_the_stop(monkeypatch:
     poller.poll_until(stopped, site)
     site.close()
     assert polled == ["a", "b", "a"]
+
+
+def test_the_poller_does_not_keep_a_password_after_the_logout():
+    target = LoginTarget("here", Connection.build("unused.invalid:9092", ""))
+    site = Site([target], ConsoleOptions())
+    session = site.sessions.begin()
+    login = weakref.ref(site.sessions.log_in(session, target, target.connection, "ann"))
+
+    def waits():
+        yield False
+        site.sessions.log_out(session, target)
+        gc.collect()
+        assert login() is None
+        yield True
+
+    results = waits()
+    # With `is_set`, the poller goes through the logins but sends no request.
+    poller.poll_until(SimpleNamespace(wait=lambda _: next(results), is_set=lambda: True), site)
