@@ -44,11 +44,13 @@ class KeyForms:
         self._samples: tuple[dict[str, bytes], dict[str, bytes]] = ({}, {})
         self._spellings: tuple[dict[str | None, bytes], ...] = ({}, {})
         self._samples_left = _SAMPLES
+        self._has_words = False
 
     def add(self, side: int, *keys: bytes | None) -> None:
         """Sample keys of the left side (0) or the table (1), and warn if the sides encode them differently."""
         self._samples[side].update((_form(key), key) for key in keys if key)
         self._spellings[side].update((_spelling(key), key) for key in keys if key)
+        self._has_words = self._has_words or any(key[:1].isalpha() for key in keys if key)
         left, right = self._samples
         if self.is_decided or not (left and right):
             return
@@ -75,7 +77,7 @@ class KeyForms:
         for own, other in (self._spellings, self._spellings[::-1]):
             for kind, key in own.items():
                 # Do not warn if the keys have the same length: `007` and `123` may both be padded to three digits.
-                if kind and kind not in other and len(other.get(None, key)) != len(key):
+                if kind and kind not in other and len(other.get(None, key)) != len(key) and self._may_be(kind):
                     self.is_decided = True
                     side = "the left side" if own is self._spellings[0] else "the table"
                     logger.warning(
@@ -85,6 +87,10 @@ class KeyForms:
                         *(self._join, side, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], side, kind),
                     )
                     return
+
+    def _may_be(self, kind: str) -> bool:
+        """Return whether the sampled keys may all have a type. Among words, `007` is only text."""
+        return kind not in ("int", "Decimal") or not self._has_words
 
 
 def _spelling(key: bytes) -> str | None:
