@@ -5,6 +5,7 @@ The intrinsics take contiguous byte arrays, and do not check bounds.
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
@@ -15,6 +16,8 @@ from numba.core import cgutils, event
 from numba.extending import intrinsic
 
 from moldau.streams.columnar.kernel_loading import WORK_CLOCK
+
+logger = logging.getLogger("moldau.streams")
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -33,6 +36,21 @@ class _Compilations(event.Listener):
         WORK_CLOCK.resume()
 
 
+class _CompilationNotice(event.Listener):
+    """Logs once that kernels are being compiled, because a program would otherwise seem to hang."""
+
+    has_logged = False
+
+    def on_start(self, compilation: Any) -> None:
+        if not self.has_logged and str(compilation.data["dispatcher"].py_func.__module__).startswith(str(__package__)):
+            self.has_logged = True
+            logger.info("compiling kernels, which delays results by some seconds; later runs load them from a cache")
+
+    def on_end(self, _event: Any) -> None:
+        return
+
+
+event.register("numba:compile", _CompilationNotice())  # type: ignore[no-untyped-call]
 event.register("numba:compiler_lock", _Compilations())  # type: ignore[no-untyped-call]
 
 
