@@ -28,7 +28,12 @@ from bench.rows import PRODUCE_VERSION
 from bench.sides import ClientFailed, Usage
 from moldau.client.events.event_batches import encode_events
 from moldau.core.protocol.event_records import partition_of_stream
-from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from moldau.core.protocol.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
 from moldau.eventstore.logs.topic_log import CONDITIONS
 from tests.support.brokers.moldau_broker import MoldauBroker
