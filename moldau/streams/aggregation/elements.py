@@ -65,6 +65,7 @@ class GroupedRows(NamedTuple):
     frame: pl.DataFrame
     batch: ColumnBatch
     groups: Groups | None = None  # the groups of `frame`, if already computed
+    signs: npt.NDArray[np.int64] | None = None  # given with `groups`; counts and sums read it instead of SIGN
 
 
 def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:

@@ -146,7 +146,7 @@ class CountTally(RowTally):
 
     def changes(self, rows: GroupedRows) -> Mapping[int, int]:
         assert rows.groups is not None
-        signs = rows.frame[SIGN].to_numpy() if self._of is None else _signs(rows, read_column(rows.frame, self._of))
+        signs = _signs(rows, None if self._of is None else read_column(rows.frame, self._of))
         return dict(enumerate(rows.groups.sums(signs).tolist()))
 
     def updated(self, state: int | None, change: int) -> int:
@@ -217,10 +217,10 @@ class SumTally(RowTally):
             return math.inf if total > 0 else -math.inf
 
 
-def _signs(rows: GroupedRows, column: pl.Series) -> Numbers:
+def _signs(rows: GroupedRows, column: pl.Series | None) -> Numbers:
     """Return 1 for each insert and -1 for each retraction, but 0 where `column` is null."""
-    signs = rows.frame[SIGN].to_numpy()
-    return np.where(column.is_null().to_numpy(), 0, signs) if column.null_count() else signs
+    signs = rows.frame[SIGN].to_numpy() if rows.signs is None else rows.signs
+    return np.where(column.is_null().to_numpy(), 0, signs) if column is not None and column.null_count() else signs
 
 
 def _integer_sums(column: pl.Series, signs: Numbers, groups: Groups) -> npt.NDArray[Any]:

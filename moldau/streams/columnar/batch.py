@@ -16,6 +16,7 @@ from functools import cache, lru_cache
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES, field_column
@@ -242,6 +243,14 @@ def with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
         changes[(changes == int(ChangeKind.DELETE)) & ~are_same(frame[KEY], keys)] = ChangeKind.RETRACT
         columns.append(pl.Series(CHANGE, changes))
     return set_columns(frame, columns)
+
+
+def signs(frame: pl.DataFrame) -> npt.NDArray[np.int64]:
+    """Return 1 for each new row, and -1 for each retraction."""
+    if CHANGE not in frame.columns:
+        return np.ones(frame.height, np.int64)
+    numbers: npt.NDArray[np.int64] = np.sign(frame.get_column(CHANGE).to_numpy(), dtype=np.int64)
+    return numbers
 
 
 def row_numbers(name: str, count: int) -> pl.Series:

@@ -7,7 +7,7 @@ compiled parser rejects the batch.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from itertools import chain, starmap
 from operator import add
 from typing import Any
@@ -26,6 +26,8 @@ from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.schema import ValueType, struct_type
 from moldau.streams.errors import StateMismatch
+
+Rows = pl.Series | tuple[bytes | None, ...]  # A few rows are not worth a column.
 
 
 class EncodedRows:
@@ -47,8 +49,10 @@ class EncodedRows:
         decoded = iter(values)
         return values if len(values) == len(rows) else [None if row is None else next(decoded) for row in rows]
 
-    def lazy(self, rows: pl.Series) -> LazyValues:
+    def lazy(self, rows: Rows) -> LazyValues:
         """Return the values of the rows without decoding them yet."""
+        if isinstance(rows, tuple):
+            return deferred_values(partial(self.decode, rows), len(rows))
         if len(rows) < ROWS_MIN or (projection := self._projection) is None:
             return deferred_values(lambda: self.decode(rows.to_list()), len(rows))
         kinds, parsed = self._value.schema, cache(lambda: _parsed(projection, rows))

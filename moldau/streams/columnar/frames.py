@@ -92,6 +92,13 @@ def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> lis
     return [(column.rechunk() if column.n_chunks() > 1 and len(column) < most else column)[rows] for column in columns]
 
 
+def listed_values(column: pl.Series, indexes: npt.NDArray[Any]) -> list[Any]:
+    """Return a column's values at `indexes` as a list."""
+    if len(column) < QUERY_ROWS:
+        return list(map(column.to_list().__getitem__, indexes.tolist()))
+    return take_columns([column], indexes)[0].to_list()
+
+
 @lru_cache(256)
 def _index_column(data: bytes) -> pl.Series:
     """Convert indexes to a column. It is cached, because callers often take the same rows from several columns."""

@@ -84,6 +84,8 @@ from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_RECEIVERS = (AggregationNode, JoinNode, InputNode, SinkNode, RouteNode)
+_STATELESS = (FilterNode, MapNode, StatelessNode, AsyncNode)
 
 
 class StepRunner:
@@ -172,7 +174,7 @@ class StepRunner:
                 return
         elif CHANGE in batch.frame.columns and not plans and not self._needs_old_values(following):
             batch = without_old_values(_settled(batch, step))
-        if isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
+        if isinstance(what, _RECEIVERS):
             for piece in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
                 if following in self.sent:
                     self.sent[following].hold(piece, rejections)
@@ -337,7 +339,7 @@ def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
     The output of a stateful step is returned unchanged, because it already has these marks.
     """
-    is_stateless = isinstance(step.what, FilterNode | MapNode | StatelessNode | AsyncNode)
+    is_stateless = isinstance(step.what, _STATELESS)
     return with_removals(batch, step) if is_stateless else batch
 
 

@@ -21,7 +21,7 @@ from functools import partial
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import ChangeKind, numbered_batch
+from moldau.streams.columnar.batch import ChangeKind, numbered_batch, signs
 from moldau.streams.columnar.binary import are_true, binary, fixed_size, nulls, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -29,7 +29,7 @@ from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.clock_filters import CLOCK, NOW, ClockFilterNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.joins.changing_rows import summed
-from moldau.streams.operators.joins.stored_values import change_frame, signs
+from moldau.streams.operators.joins.stored_values import change_frame
 from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_index import Changes, RowIndex
 from moldau.streams.state.row_queue import RowQueue

@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import with_keys
+from moldau.streams.columnar.batch import signs, with_keys
 from moldau.streams.columnar.binary import Flags, are_null, nulls, taken
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.table_lookups import CurrentLookupNode
@@ -17,7 +17,7 @@ from moldau.streams.engine.error_handling import UNMATCHED
 from moldau.streams.engine.source_offsets import Offsets
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.joins.changing_rows import summed
-from moldau.streams.operators.joins.stored_values import JoinOutput, signs
+from moldau.streams.operators.joins.stored_values import JoinOutput
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.table_lookup import TableLookupOperator
 from moldau.streams.state.row_index import Changes, RowIndex

@@ -147,12 +147,14 @@ class GroupMembership:
         """Return the partitions whose offsets a transaction must include, given those that have changed.
 
         Any task may have written, and its next owner must wait for the transaction. That owner waits for the offsets of
-        all its partitions, which include the anchor's partition with the task's number.
+        all its partitions, so one partition with the task's number is enough.
         """
         anchor = self._assignor.anchor
         if not anchor or self.must_renew_offsets or len(self.open) < len(self._owned):
             return self.open
-        return self.open & changed.union((anchor, number) for number in range(self._engine.partitions[anchor]))
+        changed = changed & self.open
+        uncovered = set(range(self._engine.partitions[anchor])).difference([number for _, number in changed])
+        return changed | self.open.intersection([(anchor, number) for number in uncovered])
 
     def committed(self, positions: Collection[TopicPartition]) -> None:
         """Remember the offsets that were just committed."""

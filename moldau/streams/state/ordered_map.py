@@ -177,9 +177,11 @@ class OrderedMap:
     def take_changes(self) -> Changes:
         """Return the keys that changed since the last call, and their values. Update `memory_bytes`."""
         with self.lock:
-            self._publish()
+            if self._taken:
+                self._publish()
             self._taken, self._before = self._before, {}
-        keys, values = list[bytes](), list[bytes | None]()
+        keys: list[bytes] = []
+        values: list[bytes | None] = []
         get, grown = self._values.get, 0
         for key, old in self._taken.items():
             new = get(key, _ABSENT)

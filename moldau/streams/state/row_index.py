@@ -10,7 +10,7 @@ change rewrites only one small page even if its key has millions of rows. No loo
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import NamedTuple
 from zlib import crc32
@@ -22,7 +22,7 @@ from moldau.streams.columnar.binary import Flags, binary, fixed_size, numbered, 
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages, page_length, page_rows
+from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages, has_row, page_length, page_rows
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
 PAGE_BYTES, PAGE_ROWS = 1024, 2
@@ -54,6 +54,22 @@ class RowIndex:
 
     def has_rows(self, keys: pl.Series) -> Flags:
         return self._store.get_column(keys, self._prefixes[0]).sizes >= 0
+
+    def has_all(self, pairs: Collection[tuple[bytes, bytes]]) -> bool:
+        """Return whether each pair of a key and a row is stored. This is only for few pairs."""
+        pages = self._store.get_many([key for key, _ in pairs], self._prefixes[0])
+        for (key, row), page in zip(pairs, pages, strict=True):
+            depth = 0
+            while page == b"":
+                depth += 1
+                page = self._store.get(self._page_name(key, row, depth))
+            if page is None or not has_row(page, row):
+                return False
+        return True
+
+    def _page_name(self, key: bytes, row: bytes, depth: int) -> bytes:
+        """Return the store key of a row's page, at a depth above 0."""
+        return self._prefixes[depth] + key + (crc32(row) & (1 << _BITS * depth) - 1).to_bytes(4)
 
     def first_keys(self, start: bytes, stop: bytes, most: int) -> pl.Series:
         """Return the lowest keys with `start <= key < stop`.
@@ -136,7 +152,7 @@ class RowIndex:
             depth, name = 0, self._prefixes[0] + key
             while (stored := pages[name] if name in pages else self._store.get(name)) == b"":
                 depth += 1
-                name = self._prefixes[depth] + key + (crc32(row) & (1 << _BITS * depth) - 1).to_bytes(4)
+                name = self._page_name(key, row, depth)
             page, count = edited_page(stored or EMPTY_PAGE, row, added, self.most)
             counts.append(count)
             is_empty = page == EMPTY_PAGE

@@ -84,6 +84,10 @@ def page_rows(page: bytes) -> list[tuple[bytes, int]]:
     return rows
 
 
+def has_row(page: bytes, row: bytes) -> bool:
+    return _find(page, _FIRST_HEAD + _LENGTH.unpack_from(page)[0] * _HEAD_BYTES, row) is not _ABSENT
+
+
 def edited_page(page: bytes, row: bytes, added: int, most: int) -> tuple[bytes, int]:
     """Add to a row's count, which stays between 0 and `most`. Return the new page and the row's earlier count."""
     (length,) = _LENGTH.unpack_from(page)

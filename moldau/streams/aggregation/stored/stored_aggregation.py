@@ -39,6 +39,7 @@ from moldau.streams.columnar.batch import (
     deferred_values,
     numbered_batch,
     row_numbers,
+    signs,
 )
 from moldau.streams.columnar.frames import constant_column, set_columns
 from moldau.streams.dsl.aggregate_kinds import Algorithm
@@ -160,17 +161,16 @@ class StoredAggregation(QueryableOperator):
     # Input.
 
     def _with_signs(self, progress: InputProgress) -> pl.DataFrame:
-        """Take the buffered rows, and add the columns SIGN and FINAL_AT.
+        """Take the buffered rows, and add the columns SIGN and FINAL_AT if they are needed.
 
         SIGN is -1 for a retraction. FINAL_AT is the watermark after which the row can no longer be retracted.
         """
         new, self._new = self._new, []
         frame = concat_rows([rows for _, rows in new])
-        kinds = frame[CHANGE].to_numpy() if CHANGE in frame.columns else np.ones(frame.height, np.int8)
-        frame = frame.hstack([pl.Series(SIGN, np.sign(kinds, dtype=np.int64))])
+        if self._groups.has_only_sums and not self._node.becomes_final:
+            return frame
+        frame = frame.hstack([pl.Series(SIGN, signs(frame))])
         if not self._node.becomes_final:
-            if self._groups.has_only_sums:
-                return frame
             final_at = NEVER if self._node.takes_retractions else None
             return set_columns(frame, [constant_column(FINAL_AT, final_at, pl.Int64, frame.height)])
         shown = [progress.senders.get(sender, TimeProgress()).shown for sender, _ in new]

@@ -21,7 +21,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
-from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.elements import GROUP, GroupedRows
 from moldau.streams.aggregation.multisets import Multiset, add_counts
 from moldau.streams.aggregation.summaries import ResultFailed
 from moldau.streams.aggregation.tallies import (
@@ -36,9 +36,9 @@ from moldau.streams.aggregation.tallies import (
     TimedCounts,
     create_tally,
 )
-from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.batch import ColumnBatch, signs
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import frame_of, select_columns, set_columns, take_columns, take_rows
+from moldau.streams.columnar.frames import frame_of, listed_values, select_columns, set_columns, take_rows
 from moldau.streams.columnar.grouping import Groups, few_groups, find_groups
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.serde import stored_row
@@ -131,7 +131,7 @@ class StoredGroups:
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(isinstance(tally, MultisetTally) for tally in self._tallies)
-        # Counts and sums read neither the rows' values nor the columns GROUP and FINAL_AT.
+        # Counts and sums read neither the rows' values nor the columns GROUP, SIGN and FINAL_AT.
         self.has_only_sums = all(isinstance(tally, CountTally | SumTally) for tally in self._tallies)
         self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
 
@@ -144,14 +144,15 @@ class StoredGroups:
         columns = list(map(frame.get_column, by))
         groups = few_groups(columns) or find_groups(frame_of(columns))
         count = len(groups.firsts)
-        firsts = dict(zip(by, take_columns(columns, groups.firsts), strict=True))
-        windows = map(time_key, firsts[WINDOW].to_list()) if WINDOW in by else repeat(time_key(0))
-        ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY].to_list()))
-        counts = groups.sums(frame[SIGN].to_numpy()).tolist()
+        firsts = {name: listed_values(column, groups.firsts) for name, column in zip(by, columns, strict=True)}
+        windows = map(time_key, firsts[WINDOW]) if WINDOW in by else repeat(time_key(0))
+        ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY]))
+        row_signs = signs(frame)
+        counts = groups.sums(row_signs).tolist()
         changes = list(map(GroupChange, ids, range(count), counts, self._final_times(frame, groups)))
         if not self.has_only_sums:
             frame = set_columns(frame, [pl.Series(GROUP, groups.numbers.astype(np.uint32))])
-        return changes, GroupedRows(frame, batch, groups)
+        return changes, GroupedRows(frame, batch, groups, row_signs)
 
     def _final_times(self, frame: pl.DataFrame, groups: Groups) -> Iterable[int]:
         """Return the highest FINAL_AT of each group."""

@@ -22,7 +22,7 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.computed_field import ComputedField
-from moldau.streams.columnar.frames import frame_of, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_rows
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.projections.projection import passes_json
 from moldau.streams.columnar.projections.projection_protocol import Columns
@@ -268,8 +268,11 @@ class StreamReader:
                 "%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0], key=topic
             )
         numbers = row_numbers(ROW, len(keys))
-        times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, self._observe(owners, timestamps))
-        return frame_of([keys.alias(KEY), *times, numbers, numbers.alias(ORIGIN)])
+        times = pl.Series(TIME, timestamps)
+        observed = self._observe(owners, timestamps)
+        is_ordered = len(observed) < QUERY_ROWS and observed.tobytes() == timestamps.tobytes()
+        stream_times = times.alias(STREAM_TIME) if is_ordered else pl.Series(STREAM_TIME, observed)
+        return frame_of([keys.alias(KEY), times, stream_times, numbers, numbers.alias(ORIGIN)])
 
     def _observe(self, owners: Owners, timestamps: Timestamps) -> Timestamps:
         """Advance the partitions' stream times, and return the stream time at each record."""

@@ -241,8 +241,8 @@ class OperatorStage(Stage):
             return None
         if all(isinstance(rows.owners, int) and rows.owners == self._new[0].owners for rows in self._new):
             return None
-        has_null_keys = any(rows.frame[GROUP_KEY].null_count() for rows in self._new)
-        if has_null_keys and (combination.shared_keys or not self.combines_null_keys):
+        needs_keys = combination.shared_keys or not self.combines_null_keys
+        if needs_keys and any(rows.frame[GROUP_KEY].null_count() for rows in self._new):
             return None
         shared = [
             value for key in combination.shared_keys for value in {task.store.get(key) for task in tasks.values()}

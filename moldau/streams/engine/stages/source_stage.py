@@ -102,4 +102,4 @@ class SourceStage(Stage):
             reader.flow.commit(progress, now_ms)
 
     def times(self, partition: int) -> str:
-        return ",".join(reader.times[partition].encode() for reader in self.running)
+        return ",".join([reader.times[partition].encode() for reader in self.running])

@@ -33,7 +33,7 @@ import polars as pl
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.elements import sort_keys
-from moldau.streams.columnar.batch import HEADERS, STREAM_TIME, TIME, evaluated, numbered_batch
+from moldau.streams.columnar.batch import HEADERS, STREAM_TIME, TIME, evaluated, numbered_batch, signs
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time, time_units
 from moldau.streams.dsl.join_results import LEFT, RIGHT
@@ -43,7 +43,7 @@ from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
 from moldau.streams.operators.joins.pairs import outcomes
-from moldau.streams.operators.joins.stored_values import Result, Results, digest, signs
+from moldau.streams.operators.joins.stored_values import Result, Results, digest
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_queue import RowQueue

@@ -11,9 +11,9 @@ from functools import partial
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ChangeKind, deferred_values
+from moldau.streams.columnar.batch import CHANGE, KEY, ChangeKind, deferred_values, signs
 from moldau.streams.columnar.binary import Flags, are_null, last_indexes, pack, taken
-from moldau.streams.columnar.frames import take_columns
+from moldau.streams.columnar.frames import cells, take_columns
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.join_results import LEFT, RIGHT, PairCondition
@@ -23,7 +23,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, summed
 from moldau.streams.operators.joins.old_state import Migration
 from moldau.streams.operators.joins.pairs import PairTest
-from moldau.streams.operators.joins.stored_values import Results, change_frame, signs
+from moldau.streams.operators.joins.stored_values import Results, change_frame
 from moldau.streams.operators.operator import (
     CANONICAL,
     GROUP_KEY,
@@ -33,7 +33,7 @@ from moldau.streams.operators.operator import (
     Sender,
     optional_values,
 )
-from moldau.streams.state.row_index import UNLIMITED, Changes
+from moldau.streams.state.row_index import FEW_ROWS, UNLIMITED, Changes
 from moldau.streams.state.row_queue import RowQueue
 
 
@@ -136,6 +136,8 @@ class MatchFinder(_JoinOperator):
         self._side = LEFT  # the side whose changes are being applied
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
+        if side == LEFT and frame.height < FEW_ROWS and self._keeps_references(frame):
+            return
         self._side, changes = side, Changes(frame[GROUP_KEY], frame[KEY if side == LEFT else VALUE], signs(frame))
         at = last_indexes(changes.keys, changes.rows) if side == LEFT else last_indexes(changes.keys)
         changes = changes.taken(at[~are_null(changes.keys)[at]])
@@ -149,6 +151,12 @@ class MatchFinder(_JoinOperator):
             at, counts = summed(np.concatenate([part.counts for part in parts]), keys, rows)
             changes = Changes(taken(keys, at), taken(rows, at), counts)
         self._join.apply(side, changes)
+
+    def _keeps_references(self, frame: pl.DataFrame) -> bool:
+        """Return whether all changed left rows refer to the same right rows as before, as most updates do."""
+        references = zip(frame[GROUP_KEY].to_list(), frame[KEY].to_list(), strict=True)
+        latest = dict(zip(references, cells(frame, CHANGE, 1), strict=True))
+        return min(latest.values()) > 0 and not frame[GROUP_KEY].null_count() and self._join.rows[LEFT].has_all(latest)
 
     def _emit(self, results: Joined) -> None:
         at = ((results.counts > 0) | (self._side == LEFT)).nonzero()[0]

@@ -12,15 +12,17 @@ key, the foreign key is empty, and the right table's row counts as its match.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import chain, repeat
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import ChangeKind, numbered_batch
+from moldau.streams.columnar.batch import ChangeKind, numbered_batch, signs
 from moldau.streams.columnar.binary import (
     Flags,
     are_null,
@@ -44,7 +46,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.joins.joined_entry import USUAL_LENGTH, JoinedEntry, Shown
 from moldau.streams.operators.joins.old_state import joined_entry
 from moldau.streams.operators.joins.pairs import outcomes
-from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame, signs
+from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 
@@ -67,6 +69,25 @@ class _Entries(NamedTuple):
     items: pl.Series
     rows: Numbers
     matches: Numbers
+
+
+class _Input(NamedTuple):
+    """Changed left rows, or changed matches."""
+
+    keys: pl.Series
+    rows: pl.Series
+    foreign_keys: pl.Series
+    side: int
+    is_new: Flags
+
+    def to_frame(self) -> pl.DataFrame:
+        columns = [self.keys, self.rows.alias(VALUE), self.foreign_keys.alias(_FOREIGN_KEY)]
+        sides = constant_column(_SIDE, self.side, pl.Int64, len(self.keys))
+        return frame_of([*columns, sides, pl.Series(_IS_NEW, self.is_new)])
+
+    def to_tuples(self) -> Iterator[tuple[Any, ...]]:
+        columns = self.keys.to_list(), self.rows.to_list(), self.foreign_keys.to_list()
+        return zip(*columns, repeat(self.side), self.is_new.tolist(), strict=False)
 
 
 def _entries(stored: ValueSpans) -> _Entries:
@@ -94,7 +115,7 @@ class JoinedTable(StoredTable):
         self._output = JoinOutput(context, node.combine, node.sides)
         self._on = ColumnReader({f"\0by_{at}": expr for at, expr in enumerate(node.on)}, node.sides[LEFT].schema)
         self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))
-        self._new: list[pl.DataFrame] = []
+        self._new: list[_Input] = []
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer changed left rows or matches, with their foreign keys."""
@@ -110,8 +131,7 @@ class JoinedTable(StoredTable):
                 spans_of(rows), lambda text: msgspec.structs.astuple(msgspec.json.decode(text, type=Match))
             ).items
             keys, rows = (taken(items, np.arange(at, 2 * size, 2)) for at in (0, 1))
-        flags = constant_column(_SIDE, sender.input, pl.Int64, size), pl.Series(_IS_NEW, signs(frame) > 0)
-        self._new.append(frame_of([frame[GROUP_KEY], rows.alias(VALUE), keys.alias(_FOREIGN_KEY), *flags]))
+        self._new.append(_Input(frame[GROUP_KEY], rows, keys, sender.input, signs(frame) > 0))
 
     def _foreign_keys(self, frame: pl.DataFrame) -> pl.Series:
         """Return each left row's foreign key, or null if computing it fails. An earlier step reports such failures."""
@@ -130,10 +150,10 @@ class JoinedTable(StoredTable):
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the buffered changes of both sides, and emit the joined rows that changed."""
         new, self._new = self._new, []
-        if new:
-            frame = stacked(new)
-            apply = self._apply_singly if frame.height < FEW_ROWS else self._apply
-            apply(frame, now_ms)
+        if new and sum(len(part.is_new) for part in new) < FEW_ROWS:
+            self._apply_singly(list(chain.from_iterable(part.to_tuples() for part in new)), now_ms)
+        elif new:
+            self._apply(stacked([part.to_frame() for part in new]), now_ms)
         return TimeProgress(idle=True)
 
     def _apply(self, frame: pl.DataFrame, now_ms: int) -> None:
@@ -147,13 +167,12 @@ class JoinedTable(StoredTable):
             self._save(keys, entries, is_usual)
             self._emit(keys, entries.items, old.rows[2:], entries.rows[2:], now_ms)
 
-    def _apply_singly(self, frame: pl.DataFrame, now_ms: int) -> None:
+    def _apply_singly(self, changes: list[tuple[Any, ...]], now_ms: int) -> None:
         """Do the same as `_apply`, but faster for few rows."""
-        columns = [column.to_list() for column in frame.get_columns()]
-        keys = list(dict.fromkeys(columns[0]))
+        keys = list(dict.fromkeys(map(itemgetter(0), changes)))
         entries = dict(zip(keys, map(JoinedEntry, self._context.store.get_many(keys)), strict=True))
         olds = [entry.shown for entry in entries.values()]
-        for key, row, foreign_key, side, is_new in zip(*columns, strict=True):
+        for key, row, foreign_key, side, is_new in changes:
             entry = entries[key]
             if side == LEFT:
                 entry.left = row if is_new else None
@@ -178,7 +197,7 @@ class JoinedTable(StoredTable):
                 records.append((key, _INSERT, *new))
         if records:
             changed, kinds, lefts, rights = zip(*records, strict=True)
-            self._output.emit(change_frame(binary(changed), np.array(kinds), now_ms), binary(lefts), binary(rights))
+            self._output.emit(change_frame(binary(changed), np.array(kinds), now_ms), lefts, rights)
 
     def _is_result(self, shown: Shown) -> bool:
         left, right = shown

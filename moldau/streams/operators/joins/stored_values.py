@@ -10,7 +10,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
-from moldau.streams.columnar.encoded_rows import EncodedRows, joined_values
+from moldau.streams.columnar.encoded_rows import EncodedRows, Rows, joined_values
 from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, take_columns
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, RIGHT
@@ -27,11 +27,6 @@ _SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, "count": 
 
 def digest(value: bytes) -> bytes:
     return blake2b(value, digest_size=16).digest()
-
-
-def signs(frame: pl.DataFrame) -> Numbers:
-    """Return 1 for each new row, and -1 for each retraction."""
-    return np.where(frame[CHANGE].to_numpy() > 0, 1, -1) if CHANGE in frame.columns else np.ones(frame.height, np.int64)
 
 
 def change_frame(keys: pl.Series, kinds: Numbers, time: int) -> pl.DataFrame:
@@ -58,17 +53,17 @@ class JoinOutput:
         self._types = sides
         self._combine = combine
 
-    def combined(self, lefts: pl.Series, rights: pl.Series) -> list[Any]:
+    def combined(self, lefts: Rows, rights: Rows) -> list[Any]:
         """Return the joined values. Two dicts give a TypeError if they have different values for the same field."""
         values, (ours, theirs) = [], self.sides
-        for left, right in zip(ours.decode(lefts.to_list()), theirs.decode(rights.to_list()), strict=True):
+        for left, right in zip(ours.decode(list(lefts)), theirs.decode(list(rights)), strict=True):
             try:
                 values.append(self._combine(left, right))
             except TypeError as error:
                 values.append(error)
         return values
 
-    def emit(self, frame: pl.DataFrame, lefts: pl.Series, rights: pl.Series) -> None:
+    def emit(self, frame: pl.DataFrame, lefts: Rows, rights: Rows) -> None:
         """Emit one result for each record of `frame`, and report the new results that cannot be built."""
         result, left = self._context.plan.step.value, self.sides[LEFT].lazy(lefts)
         if result is self._types[LEFT]:  # a semi or anti join
