@@ -126,6 +126,8 @@ def test_row_indexes(dice, monkeypatch):
         monkeypatch.setattr(row_pages, "KERNEL_ROWS", 0 if index is general else 100)
         before = index.apply(changes).tolist()
         rows = sorted(row for columns in index.rows(wanted) for row in zip(*columns, strict=True))
+        present = {(wanted[int(at)], row) for at, row, _ in rows}
+        assert {entry for entry in entries if index.has_all([*present, entry])} == present
         return before, rows, index.has_rows(wanted).tolist()
 
     steps = [{entry: dice.randint(-3, 3) for entry in dice.sample(entries, dice.randint(1, 12))} for _ in range(10)]
