@@ -12,11 +12,10 @@ from datetime import UTC, datetime
 from typing import Any
 
 from moldau.client.grouping import grouped
+from moldau.core.protocol.mirror_problems import ProblemCode, reported_code
 from moldau.core.protocol.mirrors import (
     COPYING,
     ORPHANED,
-    OUTDATED_GROUPS,
-    PENDING_OFFSETS,
     PROMOTED,
     SEALED,
     STATES,
@@ -31,24 +30,25 @@ from moldau.core.protocol.mirrors import (
 )
 
 _WORST_FIRST = (STOPPED, WAITING, COPYING, ORPHANED, SEALED)
-_UNREACHABLE = "cannot reach the source"
+_UNREACHABLE = (ProblemCode.SOURCE_UNREACHABLE, ProblemCode.LOGIN_REJECTED)
+_DELAYS_PROMOTION = (ProblemCode.OUTDATED_GROUPS, ProblemCode.PENDING_OFFSETS)
 _REPAIR = (
     "`moldau mirror repair {name}` deletes the local topic and copies it again. "
     "Check the source first, because the local topic may be the only good copy"
 )
-# The next step for a problem whose text contains the key. The first match counts.
-_NEXT_STEPS = {
-    "TOPIC_AUTHORIZATION_FAILED": "at the source, allow the mirror's user read and describe-configs on the topic",
-    "GROUP_AUTHORIZATION_FAILED": "at the source, allow the mirror's user describe on the groups",
-    "CLUSTER_AUTHORIZATION_FAILED": "at the source, allow the mirror's user describe on the cluster",
-    "corrected login": "`moldau mirror alter {name} --from-config FILE` sets another login",
-    _UNREACHABLE: "`moldau mirror alter {name}` sets another address or login; "
+_NEXT_STEPS: dict[str, str] = {
+    ProblemCode.TOPIC_DENIED: "at the source, allow the mirror's user read and describe-configs on the topic",
+    ProblemCode.GROUP_DENIED: "at the source, allow the mirror's user describe on the groups",
+    ProblemCode.CLUSTER_DENIED: "at the source, allow the mirror's user describe on the cluster",
+    ProblemCode.LOGIN_REJECTED: "`moldau mirror alter {name} --from-config FILE` sets another login",
+    ProblemCode.SOURCE_UNREACHABLE: "`moldau mirror alter {name}` sets another address or login; "
     "if the source is gone, run `moldau mirror promote {name} --force`",
-    "cannot fetch from": "each broker here must reach the advertised address of each broker of the source",
-    "no leader at the source": "start the source's brokers that are down",
-    **dict.fromkeys(
-        ("gave no report", "no leader here", "in sync here"), "`moldau cluster health` shows the brokers that are down"
-    ),
+    ProblemCode.FETCH_FAILED: "each broker here must reach the advertised address of each broker of the source",
+    ProblemCode.NO_SOURCE_LEADER: "start the source's brokers that are down",
+    ProblemCode.LOCAL_BROKER_DOWN: "`moldau cluster health` shows the brokers that are down",
+    ProblemCode.NEEDS_REPAIR: _REPAIR,
+    ProblemCode.STOPPING: "`moldau mirror promote {name}` makes its topics writable",
+    ProblemCode.STARTING: "run `moldau mirror status {name}` in a few seconds",
 }
 
 
@@ -76,7 +76,7 @@ class MirrorStatus:
     @property
     def is_source_unreachable(self) -> bool:
         """Whether a node reports that it cannot reach the source."""
-        return any(problem.text.startswith(_UNREACHABLE) for problem in self.problems)
+        return any(_code(problem) in _UNREACHABLE for problem in self.problems)
 
     @property
     def notes(self) -> list[str]:
@@ -107,7 +107,8 @@ class MirrorStatus:
         The copy is complete if it has everything that the source had at the time of the change.
         """
         reasons = [problem.text for problem in self.problems]
-        reasons += (note for note in self.notes if note.startswith((OUTDATED_GROUPS, PENDING_OFFSETS)))
+        notes = (problem for job in self.jobs for problem in job.problems if problem.is_note)
+        reasons += dict.fromkeys(note.text for note in notes if _code(note) in _DELAYS_PROMOTION)
         general = set(reasons)
         reasons += (
             f"{part.topic}-{part.partition}: {why}"
@@ -117,6 +118,10 @@ class MirrorStatus:
         if any(job.check != check for job in self.jobs):
             reasons.append("the source's topics and group offsets are being read")
         return reasons
+
+
+def _code(problem: MirrorProblem) -> str:
+    return ProblemCode.NEEDS_REPAIR if problem.conflict else reported_code(problem.code, problem.text)
 
 
 def _missing(partition: PartitionReport, check: str) -> str:
@@ -133,14 +138,22 @@ def _missing(partition: PartitionReport, check: str) -> str:
 def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]) -> MirrorStatus:
     """Return the status from at least one report. `failures` says, by broker id, why other brokers gave none."""
     partitions = {
-        (topic, index): PartitionReport(topic=topic, partition=index, problem="the partition has no leader here")
+        (topic, index): PartitionReport(
+            topic=topic,
+            partition=index,
+            problem="the partition has no leader here",
+            problem_code=ProblemCode.LOCAL_BROKER_DOWN,
+        )
         for report in reports
         for topic, count in report.topics.items()
         for index in range(count)
     }
     partitions |= {(led.topic, led.partition): led for report in reports for led in report.partitions}
     jobs = [job for report in reports for job in report.jobs]
-    jobs += [SyncReport(None, [MirrorProblem(f"broker {id} gave no report: {why}")]) for id, why in failures.items()]
+    jobs += [
+        SyncReport(None, [MirrorProblem(f"broker {id} gave no report: {why}", code=ProblemCode.LOCAL_BROKER_DOWN)])
+        for id, why in failures.items()
+    ]
     state = min((report.state for report in reports), key=STATES.index)
     digest = max(report.complete_digest for report in reports)
     return MirrorStatus(
@@ -219,29 +232,27 @@ def progress_row(partition: PartitionReport) -> dict[str, Any]:
 
 
 def problem_rows(name: str, status: MirrorStatus) -> list[dict[str, Any]]:
-    """Return each reason why a mirror is unhealthy, with its partitions and its next step."""
+    """Return each reason why a mirror is unhealthy, with its code, its partitions and its next step."""
     if status.state == PROMOTED:
         return []
-    conflicts = {problem.text for problem in status.problems if problem.conflict}
-    conflicts |= {partition.problem for partition in status.partitions if partition.state == STOPPED}
     troubles = status.troubles
-    steps = {
-        text: _REPAIR if text in conflicts else next((step for key, step in _NEXT_STEPS.items() if key in text), "")
-        for text in troubles
-    }
+    codes = {problem.text: _code(problem) for problem in status.problems}
+    for part in status.partitions:
+        if part.problem:
+            code = ProblemCode.NEEDS_REPAIR if part.state == STOPPED else reported_code(part.problem_code, part.problem)
+            codes.setdefault(part.problem, code)
     if status.state == STOPPING:
-        steps = {"the mirror has stopped copying": "`moldau mirror promote {name}` makes its topics writable"}
-    elif not steps and (
+        codes = {"the mirror has stopped copying": ProblemCode.STOPPING}
+    elif not codes and (
         any(job.check is None for job in status.jobs) or any(part.state == WAITING for part in status.partitions)
     ):
-        steps = {
-            "the source has not responded to all brokers yet": "run `moldau mirror status {name}` in a few seconds"
-        }
+        codes = {"the source has not responded to all brokers yet": ProblemCode.STARTING}
     return [
         {
             "problem": text,
             "partitions": [f"{partition.topic}-{partition.partition}" for partition in troubles.get(text, ())],
-            "next_step": step.format(name=name) or None,
+            "next_step": _NEXT_STEPS.get(code, "").format(name=name) or None,
+            "code": str(code),
         }
-        for text, step in steps.items()
+        for text, code in codes.items()
     ]

@@ -27,7 +27,7 @@ SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
 
-# If a note in the mirror's status begins with one of these texts, a promotion waits, unless it is forced.
+# These notes make a promotion wait, unless it is forced. Clients of release 0.5 recognize them by their texts.
 PENDING_OFFSETS = "a transaction is open at the source with offsets of these groups"
 OUTDATED_GROUPS = (
     "these groups get the source's offsets only once they have no members here "
@@ -179,6 +179,7 @@ class MirrorProblem:
     text: str
     conflict: str = ""
     is_note: bool = False  # a note informs the operator, and leaves the mirror healthy
+    code: str = ""  # a ProblemCode
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,6 +202,7 @@ class PartitionReport:
     partition: int
     state: str = WAITING
     problem: str = ""
+    problem_code: str = ""  # a ProblemCode
     copied_offset: int = -1  # the source's records below this offset are committed here
     source_offset: int = -1  # the source's last known high watermark
     lag_ms: int = -1  # the copy has everything that the source had this long ago

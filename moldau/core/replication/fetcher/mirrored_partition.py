@@ -24,6 +24,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.protocol.batch import MAGIC, RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import COPYING, ORPHANED, SEALED, STOPPED, WAITING, MirrorConfig, PartitionReport
 from moldau.core.replication.delayed_operations import CallbackWaiter
 from moldau.core.replication.fetcher.truncation import truncation_offset
@@ -56,6 +57,7 @@ class MirroredPartition:
         self.is_transient = False  # see the mirror's setting topics.transient
         self.state = WAITING
         self.problem = ""
+        self._problem_code = ""  # it applies only while the partition waits
         self.check: str | None = None
         self.source_offset = -1
         self.on_settled: Callable[[MirroredPartition], None] | None = None
@@ -180,11 +182,12 @@ class MirroredPartition:
             self.stop(f"the logs have diverged: the source ends at offset {leader_end}, and the copy at {end_offset}")
         return False
 
-    def note_error(self, why: str) -> None:
+    def note_error(self, why: str, code: str = "") -> None:
         """Record why the partition cannot be copied at the moment."""
         self._is_compared = self._is_comparing = False
         if self.state != STOPPED:
             self.state, self.problem = WAITING, why
+            self._problem_code = code
 
     def _restart_at(self, offset: int) -> None:
         """Replace the log by an empty log that starts at `offset`. That replaces the leader replica too."""
@@ -254,6 +257,12 @@ class MirroredPartition:
         is_final = ends == {self.log.end_offset} and not partition.under_min_isr
         self.state, self.problem = SEALED if is_final else WAITING, ""
 
+    def _reported_code(self, *, is_under_min_isr: bool) -> str:
+        """Return the ProblemCode for the partition's report, or "" if it has no problem."""
+        if self.problem:
+            return ProblemCode.NEEDS_REPAIR if self.state == STOPPED else self._problem_code
+        return ProblemCode.LOCAL_BROKER_DOWN if is_under_min_isr else ""
+
     def _last_timestamp_ms(self, copied_offset: int, stop_epoch: int) -> int:
         """Return the timestamp of the newest copied records, or -1.
 
@@ -283,6 +292,7 @@ class MirroredPartition:
             partition=self.index,
             state=self.state,
             problem=self.problem or ("too few replicas are in sync here" if partition.under_min_isr else ""),
+            problem_code=self._reported_code(is_under_min_isr=partition.under_min_isr),
             copied_offset=copied_offset,
             source_offset=self.source_offset,
             lag_ms=0 if is_current else lag_ms,

@@ -27,6 +27,7 @@ from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.features import SHARE_VERSION
 from moldau.core.metadata.image.metadata_image import NO_LEADER
 from moldau.core.protocol.messages.read_share_group_state_summary import PartitionData
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import MIRRORING, OUTDATED_GROUPS, MirrorProblem, SyncReport
 from moldau.core.server.mirror.source import MirrorSource
 from moldau.core.server.mirror.source_groups import SourceGroup, SourceGroups, request_batches
@@ -165,7 +166,8 @@ class GroupSync:
         for group_id, code in zip(replies, codes, strict=True):
             if code:
                 text = _REASONS.get(code, f"cannot store the offsets of these groups ({code.name})")
-                reader.report(text, group_id, is_note=code in (IN_USE, OUTDATED))
+                kind = ProblemCode.OUTDATED_GROUPS if code == OUTDATED else ProblemCode.OTHER
+                reader.report(text, group_id, is_note=code in (IN_USE, OUTDATED), code=kind)
 
     def _store_starts(self, group_id: str, rows: Sequence[OffsetToCommit]) -> Steps[ErrorCode]:
         """Set the start offsets of a share group that differ from the source's.

@@ -8,6 +8,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, topics_of
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import (
     MIRROR_RESOURCE,
     BrokerReport,
@@ -107,7 +108,8 @@ class MirrorManager:
         config = mirror.source.config
         jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]
         if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
-            jobs.append(SyncReport(None, [MirrorProblem("cannot reach the source: it does not respond")]))
+            silence = MirrorProblem("cannot reach the source: it does not respond", code=ProblemCode.SOURCE_UNREACHABLE)
+            jobs.append(SyncReport(None, [silence]))
         return jobs
 
     def close(self) -> None:

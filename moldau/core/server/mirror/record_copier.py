@@ -14,12 +14,13 @@ from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
+from moldau.core.protocol.mirror_problems import ProblemCode, code_of_error
 from moldau.core.protocol.mirrors import COPYING, MIRRORING, ORPHANED, MirrorProblem, is_private_copy
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import LATEST, FetchingBroker, ReplicaFetcher
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.replication.throttle import ReplicationThrottle
-from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source import MirrorSource, code_of_failure, error_name
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class RecordCopier:
                 # Let partitions that are being copied continue, because their source leaders may still be reachable.
                 if mirrored.state != COPYING:
                     self._unassign(mirrored)
-                    mirrored.note_error(str(error))
+                    mirrored.note_error(str(error), error.code)
             raise
         for described in metadata.topics:
             described.topic_id = self._local_ids.get(described.topic_id, described.topic_id)
@@ -148,7 +149,7 @@ class RecordCopier:
             return False
         if problem := _leader_problem(mirrored, topic):
             self._unassign(mirrored)
-            mirrored.note_error(problem)
+            mirrored.note_error(problem.text, problem.code)
             self.job.run_soon()
             return False
         there = topic.partitions[mirrored.index]
@@ -215,8 +216,9 @@ class RecordCopier:
             address = self._source.brokers.get(leader)
             where = f"{address.host}:{address.port}" if address else leader
             cause = self._source.explain(address, outcome)
+            code = code_of_failure(outcome, ProblemCode.FETCH_FAILED)
             for mirrored in (mirrored for mirrored, id in self._leaders.items() if id == leader):
-                mirrored.note_error(f"cannot fetch from the source's broker {where}: {cause}")
+                mirrored.note_error(f"cannot fetch from the source's broker {where}: {cause}", code)
             self.job.run_soon()
         else:
             for topic in outcome.responses:
@@ -243,15 +245,18 @@ def _is_outdated(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> b
     return is_listed and topic.partitions[mirrored.index].leader_epoch < mirrored.leader_epoch
 
 
-def _leader_problem(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> str | None:
+def _leader_problem(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> MirrorProblem | None:
     """Return why the source's metadata names no usable leader for a partition, or None if it does."""
     if _is_gone(mirrored.topic_id, topic):
-        return "a broker of the source does not have this topic"
+        return MirrorProblem("a broker of the source does not have this topic")
     if mirrored.index >= len(topic.partitions):
-        return error_name(topic.error_code) if topic.error_code else "the source does not have this partition"
+        text = error_name(topic.error_code) if topic.error_code else "the source does not have this partition"
+        return MirrorProblem(text, code=code_of_error(topic.error_code))
     there = topic.partitions[mirrored.index]
     if there.leader_id < 0:
-        return "the partition has no leader at the source"
+        return MirrorProblem("the partition has no leader at the source", code=ProblemCode.NO_SOURCE_LEADER)
     if 0 <= there.leader_epoch < mirrored.log.leader_epochs.latest:
-        return "the source is in an older leader epoch than the copy; if it was restored, delete the copy of the topic"
+        return MirrorProblem(
+            "the source is in an older leader epoch than the copy; if it was restored, delete the copy of the topic"
+        )
     return None

@@ -16,6 +16,7 @@ from moldau.core.net.foreign_cluster import ForeignCluster
 from moldau.core.net.network_client import NodeLogin
 from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import MirrorConfig
 from moldau.core.server.config.cluster_config import parse_address
 from moldau.core.server.mirror.login_cipher import LoginCipher
@@ -35,6 +36,11 @@ _ERROR_NAMES = {code.value: code.name for code in ErrorCode}
 def error_name(code: int) -> str:
     """Return the name of an error code. A newer source may use codes that this release does not know."""
     return _ERROR_NAMES.get(code, f"error {code}")
+
+
+def code_of_failure(failure: RequestFailure, otherwise: ProblemCode = ProblemCode.OTHER) -> ProblemCode:
+    """Return the code for a request that got no response. It is `otherwise`, unless the login was rejected."""
+    return ProblemCode.LOGIN_REJECTED if failure is RequestFailure.LOGIN else otherwise
 
 
 class MirrorSource:
@@ -115,7 +121,8 @@ class MirrorSource:
         if isinstance(response, RequestFailure):
             self._turn = turn + 1
             cause = self.explain(address, response)
-            raise SyncFailed(f"cannot reach the source {','.join(self.config.servers)}: {cause}")
+            code = code_of_failure(response, ProblemCode.SOURCE_UNREACHABLE)
+            raise SyncFailed(f"cannot reach the source {','.join(self.config.servers)}: {cause}", code)
         return response
 
     def try_another_broker(self) -> None:

@@ -21,8 +21,9 @@ from moldau.core.protocol.messages.list_groups import ListGroupsRequest
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponse
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from moldau.core.protocol.mirror_problems import ProblemCode, code_of_error
 from moldau.core.protocol.mirrors import PENDING_OFFSETS, MirrorProblem
-from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source import MirrorSource, code_of_failure, error_name
 from moldau.core.server.mirror.sync_job import Steps
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
@@ -67,17 +68,17 @@ class SourceGroups:
         self._source_topics = [topic for topic in metadata.topics if topic.topic_id in self._names]
         self._ends: dict[tuple[str, int], int] = {}  # the source's end offsets, by local topic name and partition
         self._silent_brokers: set[int] = set()
-        self._reported: dict[tuple[str, bool], set[str]] = {}
+        self._reported: dict[tuple[str, bool, str], set[str]] = {}
 
-    def report(self, text: str, subject: str, *, is_note: bool = False) -> None:
+    def report(self, text: str, subject: str, *, is_note: bool = False, code: str = "") -> None:
         """Record a problem with a group or a broker. All subjects with the same text share one message."""
-        self._reported.setdefault((text, is_note), set()).add(subject)
+        self._reported.setdefault((text, is_note, code), set()).add(subject)
 
     @property
     def problems(self) -> list[MirrorProblem]:
         return [
-            MirrorProblem(f"{text}: {some_of(sorted(subjects))}", is_note=is_note)
-            for (text, is_note), subjects in self._reported.items()
+            MirrorProblem(f"{text}: {some_of(sorted(subjects))}", is_note=is_note, code=code)
+            for (text, is_note, code), subjects in self._reported.items()
         ]
 
     def list_groups(self) -> Steps[dict[str, SourceGroup]]:
@@ -180,13 +181,15 @@ class SourceGroups:
         if isinstance(outcome, RequestFailure):
             self._silent_brokers.add(broker)
             cause = self._source.explain(self._source.brokers.get(broker), outcome)
-            self.report(f"cannot read groups at the source ({cause})", f"broker {broker}")
+            self.report(
+                f"cannot read groups at the source ({cause})", f"broker {broker}", code=code_of_failure(outcome)
+            )
         return not isinstance(outcome, RequestFailure)
 
     def _is_readable(self, subject: str, code: int) -> bool:
         """Return whether `code` means success. Report an error, unless the group is hidden from the login or gone."""
         if code == ErrorCode.UNSTABLE_OFFSET_COMMIT:
-            self.report(PENDING_OFFSETS, subject, is_note=True)
+            self.report(PENDING_OFFSETS, subject, is_note=True, code=ProblemCode.PENDING_OFFSETS)
         elif code and code not in _HIDDEN:
-            self.report(f"cannot read groups at the source ({error_name(code)})", subject)
+            self.report(f"cannot read groups at the source ({error_name(code)})", subject, code=code_of_error(code))
         return not code

@@ -26,7 +26,11 @@ RETRY_MS = 500  # the shortest time between the starts of two runs
 
 
 class SyncFailed(MoldauError):
-    """A job cannot finish this time. The message appears in the mirror's status."""
+    """A job cannot finish this time. The message appears in the mirror's status, with the ProblemCode `code`."""
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class SyncJob:
@@ -77,7 +81,8 @@ class SyncJob:
                 self.run_soon()
             else:
                 log.exception("mirror %s: a periodic job failed", self._mirror)
-            self._finish(SyncReport(check, [MirrorProblem(str(error) or repr(error))]))
+            code = error.code if isinstance(error, SyncFailed) else ""
+            self._finish(SyncReport(check, [MirrorProblem(str(error) or repr(error), code=code)]))
 
     def _finish(self, report: SyncReport) -> None:
         """Keep the result of a run, and log the problems that the previous run did not have."""

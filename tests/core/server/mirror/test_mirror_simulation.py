@@ -49,7 +49,12 @@ def _skip_deleted_records(self: MirroredPartition, start: int, _end: int) -> boo
 BUGS: dict[str, tuple[type, str, Callable[..., object], str]] = {
     "ignore divergence": (MirroredPartition, "ask", _ignore_divergence, "continue its history|does not catch up"),
     "skip deleted records": (MirroredPartition, "out_of_range", _skip_deleted_records, "has skipped"),
-    "stop at any error": (MirroredPartition, "note_error", lambda self, why: why and self.stop(why), "without a cause"),
+    "stop at any error": (
+        MirroredPartition,
+        "note_error",
+        lambda self, why, _code=None: why and self.stop(why),
+        "without a cause",
+    ),
     "abort nothing": (MirroredPartition, "seal", lambda self: setattr(self, "state", SEALED), "transaction is open"),
     "keep producers": (ProducerStateManager, "enter_epoch", lambda *_: None, "refuses batch|is lost|missing"),
     "promote early": (MirrorStatus, "missing", lambda *_: [], "has lost records|does not end"),
