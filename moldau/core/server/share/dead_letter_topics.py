@@ -14,14 +14,8 @@ from moldau.core.coordinators.share.state import SharePartitionKey
 from moldau.core.metadata.configs.dead_letters import ENABLE, DeadLetterPolicy, dead_letter_config
 from moldau.core.metadata.image.metadata_image import TopicImage
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicCreationResults
-from moldau.core.net.node_client import RequestFailure
-from moldau.core.protocol.messages.produce import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
 from moldau.core.replication.delayed_operations import CallbackWaiter
+from moldau.core.replication.leader_produce import TIMEOUT_MS, produce_at_leader
 from moldau.core.replication.partition import Partition
 from moldau.security.tenants.tenant import owner_of
 
@@ -31,8 +25,6 @@ if TYPE_CHECKING:
     from moldau.core.replication.replica_manager import ReplicaManager
 
 PURPOSE = "dead-letters"  # names the connections to other brokers that this module uses
-TIMEOUT_MS = 5000
-ACKS_ALL = -1
 NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
 
 
@@ -111,24 +103,13 @@ class DeadLetterTopics:
         def finish(code: int, message: str | None = None) -> None:
             then(KafkaError(ErrorCode(code), message) if code else None)
 
-        def responded(outcome: ProduceResponse | RequestFailure) -> None:
-            if isinstance(outcome, RequestFailure):
-                finish(ErrorCode.NETWORK_EXCEPTION, outcome.value)
-            else:
-                result = outcome.responses[0].partition_responses[0]
-                finish(result.error_code, result.error_message)
-
-        local, peers = self.replicas.get(to.topic.name, to.partition), self.replicas.peers
+        local = self.replicas.get(to.topic.name, to.partition)
         if problem := self.tenant_limit_problem(to.topic.name, len(batch)):
             finish(ErrorCode.POLICY_VIOLATION, problem)
         elif local is not None:
             self._append_here(local, batch, finish)
-        elif peers is None:
-            finish(ErrorCode.LEADER_NOT_AVAILABLE)
         else:
-            data = TopicProduceData(to.topic.name, to.topic.id, [PartitionProduceData(to.partition, batch)])
-            request = ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=[data])
-            peers.send(to.topic.partitions[to.partition].leader, PURPOSE, request, responded, 2 * TIMEOUT_MS)
+            produce_at_leader(self.replicas.peers, PURPOSE, to.topic, to.partition, batch, finish)
 
     def _append_here(self, partition: Partition, batch: bytes, finish: Callable[..., None]) -> None:
         """Validate a batch and append it to a local partition. Validation applies the compression.type."""
