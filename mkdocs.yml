@@ -135,6 +135,7 @@ nav:
       - security/index.md
       - security/logins.md
       - security/rights.md
+      - security/audit.md
       - security/clients.md
       - tenants/index.md
       - tenants/limits.md

@@ -22,6 +22,7 @@ import pytest
 from confluent_kafka import KafkaException
 
 from bench import conditions, jit, questions, report
+from bench.audit import audit_rows
 from bench.balancer import balancer_rows
 from bench.capture import capture_rows
 from bench.change_sink import ChangesToSql, DebeziumToSql
@@ -162,6 +163,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         DebeziumToSql(),
         *verify_rows(),
         *tenant_rows(),
+        *audit_rows(),
         TenantFlood(),
         PlatformStart(),
         StreamStart(),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -64,7 +64,7 @@ _SETTINGS = {
 
 @dataclass(frozen=True, slots=True)
 class Secured:
-    """A running broker. `user` may use `topic`, and on the side `moldau` belongs to a tenant."""
+    """A running broker. `user` may use `topic`."""
 
     broker: MoldauBroker
     port: int
@@ -82,16 +82,33 @@ def _login(broker: MoldauBroker, port: int, user: str) -> Wire:
     return wire
 
 
+def secured(side: Side) -> AbstractContextManager[Secured]:
+    return secured_broker(side, {}, has_tenant=side.name == "moldau")
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """A feature whose cost is measured. `start` runs a broker, which has the feature only on the side `moldau`."""
+
+    name: str
+    label: str
+    against: str
+    start: Callable[[Side], AbstractContextManager[Secured]]
+
+
+TENANT = Comparison("tenant", "a tenant's", WITHOUT_TENANTS, secured)
+
+
 @contextmanager
-def secured(side: Side) -> Iterator[Secured]:
-    broker, port = MoldauBroker(side.broker.directory / "secured", _SETTINGS), free_port()
+def secured_broker(side: Side, settings: dict[str, str], *, has_tenant: bool) -> Iterator[Secured]:
+    broker, port = MoldauBroker(side.broker.directory / "secured", _SETTINGS | settings), free_port()
     broker.more_listeners.append(f"SASL_PLAINTEXT://{broker.host}:{port}")
     try:
         with broker:
             root = Connection.build(broker.bootstrap, "")
-            if side.name == "moldau":
+            if has_tenant:
                 tenants.create_tenant(root, "red")
-            user, stored = ("red/app", f"red.{TOPIC}") if side.name == "moldau" else ("app", TOPIC)
+            user, stored = ("red/app", f"red.{TOPIC}") if has_tenant else ("app", TOPIC)
             acls.create_acls(root, parse(f"allow User:{user} all on topic {stored}"))
             with _login(broker, port, user) as wire:
                 topic = new_topic(wire, PARTITIONS, TOPIC)
@@ -109,27 +126,28 @@ def _usage(broker: MoldauBroker) -> Iterator[Usage]:
 
 
 @dataclass(slots=True)
-class TenantProduce:
+class SecuredProduce:
     """One-record batches with acks=all in a closed loop: one per request, or one for each of several partitions."""
 
     batches: int
+    comparison: Comparison = TENANT
     own_brokers: bool = True
     name: str = field(init=False)
     figures: tuple[Figure, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.name = f"tenant-produce-{self.batches}"
-        what = "a tenant's small produce" + f", {self.batches} partitions at once" * (self.batches > 1)
+        self.name = f"{self.comparison.name}-produce-{self.batches}"
+        what = f"{self.comparison.label} small produce" + f", {self.batches} partitions at once" * (self.batches > 1)
         self.figures = (
-            Figure(f"{what}: rate", "requests/s", MODE, Better.HIGHER, WITHOUT_TENANTS),
-            Figure(f"{what}: broker CPU per request", "us", MODE, against=WITHOUT_TENANTS),
+            Figure(f"{what}: rate", "requests/s", MODE, Better.HIGHER, self.comparison.against),
+            Figure(f"{what}: broker CPU per request", "us", MODE, against=self.comparison.against),
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         """Each round warms up its own broker."""
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        with secured(side) as site:
+        with self.comparison.start(side) as site:
             self._run(site, scale.warm_up_seconds / 2)
             with _usage(site.broker) as used:
                 answer = self._run(site, scale.seconds)
@@ -153,26 +171,27 @@ class TenantProduce:
 
 
 @dataclass(slots=True)
-class TenantRequests:
+class SecuredRequests:
     """One request, repeated in a closed loop. The client is slower than the broker, so the broker's CPU time counts."""
 
     api: str
     request: Callable[[Topic], Any]
     version: int
+    comparison: Comparison = TENANT
     own_brokers: bool = True
     name: str = field(init=False)
     figures: tuple[Figure, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.name = f"tenant-{self.api.lower()}"
-        what = f"a tenant's small {self.api}: rate"
-        self.figures = (Figure(what, "requests/CPU s", MODE, Better.HIGHER, WITHOUT_TENANTS),)
+        self.name = f"{self.comparison.name}-{self.api.lower()}"
+        what = f"{self.comparison.label} small {self.api}: rate"
+        self.figures = (Figure(what, "requests/CPU s", MODE, Better.HIGHER, self.comparison.against),)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         """Each round warms up its own broker."""
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        with secured(side) as site, site.login() as wire:
+        with self.comparison.start(side) as site, site.login() as wire:
             request = self.request(site.topic)
             response = APIS[schema_of(type(request)).key].response
             answer, places = wire.call(request, response, self.version), error_fields(response)
@@ -240,10 +259,10 @@ def _list_offsets(topic: Topic) -> ListOffsetsRequest:
 
 def tenant_rows() -> list[Row]:
     return [
-        TenantProduce(1),
-        TenantProduce(PARTITIONS),
-        TenantRequests("Fetch", _fetch, 17),
-        TenantRequests("Metadata", _metadata, 12),
-        TenantRequests("ListOffsets", _list_offsets, 7),
+        SecuredProduce(1),
+        SecuredProduce(PARTITIONS),
+        SecuredRequests("Fetch", _fetch, 17),
+        SecuredRequests("Metadata", _metadata, 12),
+        SecuredRequests("ListOffsets", _list_offsets, 7),
         IdleTenants(),
     ]

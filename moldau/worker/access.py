@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Sequence
 from moldau.client.permissions import NO_PERMISSIONS, Permissions
 from moldau.core.base.prometheus import CONTENT_TYPE, Gauges
 from moldau.security.acl import AclOperation
-from moldau.worker.authentication import UNAUTHORIZED
+from moldau.worker.authentication import UNAUTHORIZED, report_reads
 from moldau.worker.rest import AccessRule, RestError, RestRequest, RestResponse, RestRoute, route
 
 FORBIDDEN = 403
@@ -42,9 +42,11 @@ def require_cluster(request: RestRequest, operation: AclOperation) -> None:
 
 
 def require_topics(request: RestRequest, operation: AclOperation, topics: Collection[str]) -> None:
-    """Raise RestError if the caller lacks this permission on any of the topics."""
+    """Raise RestError if the caller lacks this permission on any of the topics. A permitted read is audited."""
     if missing := set(topics).difference(request.caller.allowed_topics(operation, topics)):
         raise _denied(operation, f"topic {min(missing)}")
+    if operation is AclOperation.READ:
+        report_reads(request.caller, topics)
 
 
 def require_group(request: RestRequest, group: str) -> None:

@@ -28,6 +28,7 @@ from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool
 from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
 from moldau.client.permissions import Permissions
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.security.acl import AclOperation
 from moldau.worker.rest import RestError
@@ -37,6 +38,7 @@ CALLERS_MAX = 1000
 NAMES_MAX = 20_000  # For each caller, at most this many topics and this many groups are cached.
 TOPICS_PER_REQUEST = 1000
 CLIENT_ID = "moldau-http-caller"
+_FETCH_BY_NAME = 12  # the last version of Fetch without topic ids
 UNAUTHORIZED = 401
 FORBIDDEN = 403
 UNAVAILABLE = 503
@@ -62,6 +64,7 @@ class _AuthorizedOperations:
     is_foreign: bool = False  # true if the user belongs to a different tenant than the server
     topics: dict[str, int] = field(default_factory=dict)
     groups: dict[str, bool] = field(default_factory=dict)
+    reported_reads: set[str] = field(default_factory=set)
 
 
 class BrokerAuthenticator:
@@ -205,6 +208,14 @@ class _BrokerCaller:
                 self._rights.topics = {name: known[name] for name in missing}
         return [name for name in names if _has(known[name], operation)]
 
+    def report_reads(self, topics: Collection[str]) -> None:
+        """Fetch the topics without naming a partition. The broker checks and logs that as a read."""
+        if unreported := sorted(set(topics) - self._rights.reported_reads):
+            request = FetchRequest(max_wait_ms=0, topics=[FetchTopic(topic) for topic in unreported])
+            with self._brokers() as brokers:
+                brokers.any.ask(request, FetchResponse, _FETCH_BY_NAME)
+            self._rights.reported_reads.update(unreported)
+
     def visible_groups(self, names: Collection[str]) -> Collection[str]:
         known = self._rights.groups
         if missing := sorted(set(names) - known.keys()):
@@ -235,6 +246,12 @@ class _BrokerCaller:
 def foreign_cluster_id(caller: Permissions) -> str:
     """Return the cluster id of a caller from another tenant, or "" for a caller from the server's own."""
     return caller.foreign_cluster_id if isinstance(caller, _BrokerCaller) else ""
+
+
+def report_reads(caller: Permissions, topics: Collection[str]) -> None:
+    """Let the cluster's audit log record that this server gives the caller its copy of these topics' data."""
+    if isinstance(caller, _BrokerCaller):
+        caller.report_reads(topics)
 
 
 def _has(bits: int, operation: AclOperation) -> bool:

@@ -6,6 +6,7 @@ import json
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +15,14 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, emit_pages, message
+from moldau.security.audit.access_report import AccessReport, period_of_days, shown_time
 from moldau.security.audit.events import AuditEventType
 from moldau.security.audit.journal import first_sequence
-from moldau.security.audit.selection import tenants_of
+from moldau.security.audit.selection import lines_of_node, tenants_of
 from moldau.security.audit.verification import KnownAuditLine, verify
 
 HASH_DIGITS = 64
+DAY = click.DateTime(["%Y-%m-%d"])
 
 
 @click.group()
@@ -46,8 +49,11 @@ class AuditHeadParam(click.ParamType):
 @click.option(
     "--expect", type=AuditHeadParam(), help="An entry that must be present, such as the last one of an earlier run."
 )
+@click.option(
+    "--node", type=int, metavar="ID", help="Only this node's lines. A cluster's audit topic has a chain for each node."
+)
 @output_option
-def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: str) -> int:
+def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, node: int | None, output: str) -> int:
     """Verify the hash chain of an audit log.
 
     Exits with 6 if the log was modified. The chain alone cannot show that lines were removed from the end. To detect
@@ -59,7 +65,12 @@ def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: st
       moldau audit verify /var/log/moldau
     """
     with ExitStack() as stack:
-        verdict = verify(_files(paths, stack), expect)
+        files = _files(paths, stack)
+        if node is not None:
+            files = ((name, lines_of_node(lines, node)) for name, lines in files)
+        verdict = verify(files, expect)
+    if node is not None and not verdict.lines:
+        raise CliError(f"the log has no lines of node {node}", code=Exit.NOT_FOUND)
     head = f"{verdict.last.sequence}:{verdict.last.chain}"
     row = {
         "intact": not verdict.problems,
@@ -101,6 +112,47 @@ def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, outpu
     return Exit.OK
 
 
+@audit.command("access")
+@click.argument("paths", metavar="DIRECTORY|FILE...", nargs=-1, required=True, type=click.Path(allow_dash=True))
+@click.option("--topic", required=True, metavar="NAME", help="The topic. A tenant's topic is named TENANT.TOPIC.")
+@click.option("--since", type=DAY, metavar="YYYY-MM-DD", help="The first day, in UTC. Default: a week before the last.")
+@click.option("--until", type=DAY, metavar="YYYY-MM-DD", help="The last day, in UTC. Default: today.")
+@output_option
+def show_access(paths: tuple[str, ...], topic: str, since: datetime | None, until: datetime | None, output: str) -> int:
+    """Show who read and wrote a topic.
+
+    The brokers need moldau.audit.authorization=all. Name the directories of all brokers, or use - to read the output
+    of `moldau consume` on the audit topic. Warnings name the times that the log does not cover.
+
+    \b
+    Example:
+      moldau audit access /var/log/moldau --topic payments
+    """
+    try:
+        period = period_of_days(since.date() if since else None, until.date() if until else None, datetime.now(UTC))
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    report = AccessReport(topic, period)
+    with ExitStack() as stack:
+        for _, lines in _files(paths, stack):
+            for line in lines:
+                report.add(line)
+    rows = (
+        {
+            "principal": _escaped(access.principal),
+            "host": _escaped(access.host),
+            "operation": _escaped(access.operation),
+            "first": shown_time(access.first),
+            "last": shown_time(access.last),
+        }
+        for access in report.accesses()
+    )
+    emit_pages(output, ("principal", "host", "operation", "first", "last"), rows)
+    for warning in report.warnings():
+        message(f"warning: {warning}")
+    return Exit.OK
+
+
 def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, Any]]:
     """Yield an output row for each event in the audit files, and warn about lines that are not events."""
     for name, lines in files:
@@ -111,6 +163,8 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
                 what = [data.get(key) for key in ("request", "mechanism", "result", "reason")]
                 if "partition" in data:
                     what.insert(0, "{topic}-{partition} from {before} to {after}".format(**data))
+                if "operation" in data:
+                    what.append("{operation} on topic {topic}".format(**data))
                 denials = (
                     "denied {operation} on {resource} {name}".format(**denial) for denial in data.get("denied", ())
                 )

@@ -13,9 +13,9 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.security.audit.events import TYPE_PREFIX
 
 SETTING = "moldau.audit.topic"
-PREFIX = "moldau.audit."
 READ_S = 3.0  # after this time, the events read so far are shown
 PART_BYTES = 1 << 20
 
@@ -86,7 +86,7 @@ def parse_event(offset: int, line: bytes) -> AuditRow:
     try:
         event = json.loads(line)
         data = event["data"]
-        kind = str(event["type"]).removeprefix(PREFIX)
+        kind = str(event["type"]).removeprefix(TYPE_PREFIX)
         source = str(event.get("source", ""))
         return AuditRow(
             offset,
@@ -111,6 +111,8 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
         return f"login by {data.get('mechanism') or 'TLS'}"
     if kind == "authorization":
         return "; ".join(_denied(data.get("denied") or ()))
+    if kind == "access":
+        return f"{data.get('operation')} on topic {data.get('topic')}"
     if kind == "administration":
         return str(data.get("request") or "")
     if kind == "limit":
@@ -118,6 +120,7 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
     if kind == "move":
         return f"balancer: move of {data.get('topic')}-{data.get('partition')} {data.get('result')}"
     return {
+        "interval": "a new interval of reads and writes began",
         "opened": "the log was opened",
         "closed": "the broker shut down cleanly",
         "lost": "events were lost",

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.java_regex import compile_java
 from moldau.core.base.options import GIB, KIB, MIB, option
 
 OFF = "off"
@@ -12,6 +14,17 @@ FAILURES = "failures"
 DENIED = "denied"
 CHANGES = "changes"
 DROP, REFUSE = "drop", "refuse"
+DAY_MS = 86_400_000
+
+
+def _pattern_problem(pattern: str) -> str | None:
+    if not pattern or ("," in pattern and "{" not in pattern):
+        return "expected a regular expression, such as orders|payments"
+    try:
+        compile_java(pattern)
+    except ValueError as error:
+        return str(error)
+    return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,8 +48,23 @@ class AuditConfig:
     authorization: str = option(
         "moldau.audit.authorization",
         DENIED,
-        choices=(OFF, DENIED),
-        doc="Whether denied requests are in the audit log.",
+        choices=(OFF, DENIED, ALL),
+        doc="Which decisions of the authorizer are in the audit log. denied: denied requests. all: also permitted "
+        "reads and writes of topics.",
+    )
+    access_topics: str = option(
+        "moldau.audit.authorization.topics",
+        ".*",
+        check=_pattern_problem,
+        doc="A regular expression for the topics whose permitted reads and writes are logged. It must match the whole "
+        "name, including a tenant's prefix.",
+    )
+    access_interval_ms: int = option(
+        "moldau.audit.authorization.interval.ms",
+        3_600_000,
+        at_least=1000,
+        at_most=DAY_MS,
+        doc="A broker logs one permitted read and one permitted write per user, address and topic in this time.",
     )
     administration: str = option(
         "moldau.audit.administration",
@@ -56,7 +84,7 @@ class AuditConfig:
         8 * MIB,
         at_least=64 * KIB,
         doc="The maximum number of bytes of events that wait to be written. Denials and failed logins may use half of "
-        "it.",
+        "it. Permitted reads and writes wait in a second queue of this size.",
     )
     file_bytes_max: int = option(
         "moldau.audit.file.bytes.max",
@@ -81,3 +109,15 @@ class AuditConfig:
     @property
     def enabled(self) -> bool:
         return bool(self.directory or self.topic)
+
+    def check(self, *, has_authorizer: bool) -> None:
+        """Raise ConfigError if reads and writes are to be logged, but other settings prevent that."""
+        if self.authorization != ALL:
+            return
+        if not self.enabled:
+            raise ConfigError("moldau.audit.authorization=all needs moldau.audit.dir or moldau.audit.topic")
+        if not has_authorizer:
+            raise ConfigError(
+                "moldau.audit.authorization=all logs the authorizer's decisions: set authorizer.class.name, and "
+                "allow.everyone.if.no.acl.found=true if you use no ACLs"
+            )

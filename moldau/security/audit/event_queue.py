@@ -5,16 +5,20 @@ reject logins and administrative requests before the queue overflows.
 
 Denials and failed logins may use at most half of the queue, and are rate-limited for each address. A repeated denial is
 logged once a minute. These limits keep a flood of failures from displacing other events or filling the disk.
+
+Permitted reads and writes arrive in a burst when an interval begins. They wait in a second queue while the first is a
+quarter full. So they never block logins, and a client cannot hide its reads behind a flood of other events.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from moldau.core.base.clock import Clock
-from moldau.security.audit.config import ALL, DENIED, OFF, REFUSE, AuditConfig
+from moldau.security.audit.config import ALL, OFF, REFUSE, AuditConfig
 from moldau.security.audit.events import AuditEventFactory, AuditEventType, as_json
 
 MINUTE_MS = 60_000
@@ -32,6 +36,9 @@ class AuditEventQueue:
         self._clock = clock
         self._wake = wake
         self._waiting: deque[bytes] = deque()
+        self._accesses: deque[bytes] = deque()
+        self._access_bytes = 0
+        self._is_closed = False
         self._refusals: dict[str, int] = {}  # the number of denials and failed logins in this minute, by address
         self._suppressed: dict[str, int] = {}  # refusals that were not logged, by address
         self._denials: set[int] = set()  # hashes of this minute's denials
@@ -43,8 +50,12 @@ class AuditEventQueue:
         self.lost = 0
 
     @property
+    def topic(self) -> str:
+        return self._config.topic
+
+    @property
     def watches_denials(self) -> bool:
-        return self._config.authorization == DENIED
+        return self._config.authorization != OFF
 
     @property
     def full(self) -> bool:
@@ -71,6 +82,22 @@ class AuditEventQueue:
             self._denials.add(fingerprint)
         self._refused(AuditEventType.AUTHORIZATION, host, data)
 
+    def accessed(self, data: Mapping[str, Any]) -> None:
+        """Log a permitted read or write. The caller must leave out repetitions."""
+        if self._is_closed:  # the shutdown wakes waiting fetches, only to fail them
+            return
+        event = self._maker.event(AuditEventType.ACCESS, self._clock.wall_ms(), data)
+        if self._access_bytes + len(event) > self._config.queue_bytes_max:
+            self._count_lost()
+            return
+        self._accesses.append(event)
+        self._access_bytes += len(event)
+        self._admit_accesses(self._config.queue_bytes_max // 4)
+        self._wake()
+
+    def interval_began(self, data: Mapping[str, Any]) -> None:
+        self._add(AuditEventType.INTERVAL, data)
+
     def administered(self, data: Mapping[str, Any]) -> None:
         self._add(AuditEventType.ADMINISTRATION, data)
 
@@ -89,7 +116,9 @@ class AuditEventQueue:
         """Log the outstanding counts of suppressed and lost events, and then the clean shutdown."""
         self._log_suppressed()
         self._log_lost()
-        self._add(AuditEventType.CLOSED, {})
+        self._admit_accesses(sys.maxsize)
+        self._add(AuditEventType.CLOSED, {}, sys.maxsize)
+        self._is_closed = True
 
     def tick(self, now_ms: int) -> None:
         """Once a minute, reset the rate limits and log the number of suppressed events. `now_ms` is monotonic."""
@@ -102,6 +131,7 @@ class AuditEventQueue:
 
     def take(self, events_max: int) -> list[bytes]:
         """Remove and return the oldest events. They count against the size limit until `written` is called."""
+        self._admit_accesses(self._config.queue_bytes_max // 4)
         self._log_lost()
         return [self._waiting.popleft() for _ in range(min(events_max, len(self._waiting)))]
 
@@ -138,12 +168,23 @@ class AuditEventQueue:
         """
         event = self._maker.event(kind, self._clock.wall_ms(), data)
         if self.waiting_bytes + len(event) > (room or self._config.queue_bytes_max):
-            self._lost += 1
-            self.lost += 1
+            self._count_lost()
             return
         self._waiting.append(event)
         self.waiting_bytes += len(event)
         self._wake()
+
+    def _admit_accesses(self, room: int) -> None:
+        """Move waiting reads and writes to the main queue, until it holds `room` bytes."""
+        while self._accesses and self.waiting_bytes < room:
+            event = self._accesses.popleft()
+            self._access_bytes -= len(event)
+            self._waiting.append(event)
+            self.waiting_bytes += len(event)
+
+    def _count_lost(self) -> None:
+        self._lost += 1
+        self.lost += 1
 
     def _log_lost(self) -> None:
         """Queue an event that reports how many events were dropped, if any were."""

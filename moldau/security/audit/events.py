@@ -17,6 +17,7 @@ import msgspec
 
 # The content type of a record that holds a whole event, according to the CloudEvents binding for Kafka.
 CONTENT_TYPE = "application/cloudevents+json; charset=UTF-8"
+TYPE_PREFIX = "moldau.audit."
 as_json = msgspec.json.Encoder().encode
 
 
@@ -25,6 +26,8 @@ class AuditEventType(Enum):
 
     AUTHENTICATION = "authentication"
     AUTHORIZATION = "authorization"
+    ACCESS = "access"  # a permitted read or write of a topic
+    INTERVAL = "interval"  # an interval begins, in which each access is logged once
     ADMINISTRATION = "administration"
     LIMIT = "limit"  # a request was rejected because its tenant had reached a limit
     MOVE = "move"  # the balancer moved a replica; logged by the active controller
@@ -50,9 +53,14 @@ class AuditEventFactory:
                 "specversion": "1.0",
                 "id": f"{self._run}-{self._made}",
                 "source": self._source,
-                "type": f"moldau.audit.{kind.value}",
-                "time": datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+                "type": TYPE_PREFIX + kind.value,
+                "time": time_text(now_ms),
                 "datacontenttype": "application/json",
                 "data": data,
             }
         )
+
+
+def time_text(wall_ms: int) -> str:
+    """Format a time as events contain it."""
+    return datetime.fromtimestamp(wall_ms / 1000, UTC).isoformat(timespec="milliseconds")

@@ -93,3 +93,27 @@ def test_only_a_refusing_queue_reports_full() -> None:
     while strict.waiting_bytes < 1 << 15:
         strict.administered(WHO)
     assert strict.full
+
+
+def test_a_burst_of_accesses_blocks_no_login_and_is_written_or_counted() -> None:
+    queue, _ = trail(authorization="all", when_full="refuse", queue_bytes_max=65536)
+    for _ in range(1000):
+        queue.accessed(WHO)
+    assert queue.watches_denials
+    assert not queue.full
+    written = []
+    while events := queue.take(50):
+        written += kinds(events)
+        queue.written(events)
+    assert written.count("access") == 1000 - queue.lost > 300
+    assert "lost" in written
+
+
+def test_an_access_survives_a_flood_of_logins_and_a_shutdown() -> None:
+    queue, _ = trail(authorization="all", queue_bytes_max=65536)
+    while not queue.lost:
+        queue.authenticated("h", WHO, failed=False)
+    queue.accessed(WHO)
+    queue.closed()
+    queue.accessed(WHO)
+    assert kinds(queue.take(1000))[-2:] == ["access", "closed"]

@@ -20,14 +20,17 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.client.views.store import read_declarations
+from moldau.core.protocol.batch import Record, build_batch
 from moldau.sql.topics.snapshots import _Partitions
 from moldau.sql.views import cache, cached_rows
 from moldau.sql.views.rows import ViewRows
 from moldau.testing import ThreadedBroker
 from tests.support.brokers.restorable import RestorableBroker
 from tests.support.scale import seed_range
+from tests.support.security.audited_site import audited_site
 from tests.support.stored_topics import Sent, Topics
 from tests.support.waiting import wait_until
+from tests.support.wire.simple_requests import new_topic, produce
 from tests.support.wire.topic_admin import delete_records, make_topic, wait_until_served
 
 pytestmark = pytest.mark.slow
@@ -225,3 +228,16 @@ def test_a_restored_log_with_other_records_at_the_same_offsets_is_noticed(tmp_pa
             restart()
             Topics(broker.bootstrap).append(topic, [Sent({"n": n}, str(n))])
             assert views.values(topic) == [0, n]
+
+
+def test_a_query_of_cached_rows_is_in_the_audit_log(tmp_path) -> None:
+    with audited_site(tmp_path) as audited, audited.site.wire("red/admin") as wire:
+        view = ViewDeclaration("shop", "topic-1", "topic-1", "", ViewKind.WINDOWED, {"n": "BIGINT"})
+        topic = new_topic(wire, name=view.topic, moldau_view=msgspec.json.encode(view).decode())
+        for n in range(3):
+            produce(wire, topic, build_batch([Record(0, 1, b"%d" % n, b'{"n": %d}' % n, ())]))
+        with sql.Database(audited.site.connection("red/admin"), limits=LIMITS, views_as_tables=True) as database:
+            assert database.query('FROM "topic-1"').records_read == 3
+            audited.next_interval()
+            assert database.query('FROM "topic-1"').records_read < 3
+        assert audited.users("read", "red.topic-1") == ["red/admin"] * 2

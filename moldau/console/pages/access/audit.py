@@ -1,8 +1,9 @@
-"""The audit log page: logins, changes and denials."""
+"""The audit log page: logins, changes, denials, and who read a topic."""
 
 from __future__ import annotations
 
 import json
+from datetime import UTC, date, datetime
 
 from starlette.responses import Response
 
@@ -10,12 +11,15 @@ from moldau.client.errors import UnsupportedApi
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
 from moldau.console.monitoring.audit_log import SETTING, AuditPage, audit_topic, newest
+from moldau.console.monitoring.topic_access import search_accesses
 from moldau.console.page import Audience, ConsolePage, PageContext
 from moldau.core.base.errors import KafkaError
+from moldau.security.audit.access_report import Period, period_of_days, shown_time
 
 PAGE = ConsolePage("/audit", "Audit log", audience=Audience.OPERATORS)
+TOPIC_NAME_MAX = 249
 COUNT = 500
-KINDS = ("authentication", "authorization", "administration", "limit", "move")
+KINDS = ("authentication", "authorization", "access", "administration", "limit", "move")
 
 
 def _topic(brokers: BrokerPool) -> str | None:
@@ -33,6 +37,8 @@ def show(context: PageContext) -> Response:
     if context.login.tenant:
         raise PageError("The audit log covers the whole cluster. An operator can give you your tenant's events.", 403)
     topic = context.login.cached_with_brokers("audit topic", _topic).value
+    if topic and (asked_topic := context.query.get("topic", "").strip()):
+        return _show_accesses(context, topic, asked_topic)
     q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
@@ -60,4 +66,31 @@ def show(context: PageContext) -> Response:
         refused=refused,
         q=q,
         before=before,
+        period=_period(context),
     )
+
+
+def _show_accesses(context: PageContext, log_topic: str, asked_topic: str) -> Response:
+    """Show who read and wrote a topic."""
+    if len(asked_topic) > TOPIC_NAME_MAX:
+        raise PageError(f"A topic's name has at most {TOPIC_NAME_MAX} characters.")
+    period = _period(context)
+    search = search_accesses(context.login.connection, log_topic, asked_topic, period)
+    return context.page(
+        "audit_access.html",
+        asked_topic=asked_topic,
+        period=period,
+        accesses=search.accesses,
+        warnings=search.warnings,
+        shown_time=shown_time,
+    )
+
+
+def _period(context: PageContext) -> Period:
+    """Return the days that the query's `since` and `until` select. Raise PageError if they are invalid."""
+    texts = [context.query.get(name, "")[:40] for name in ("since", "until")]
+    try:
+        since, until = (date.fromisoformat(text) if text else None for text in texts)
+        return period_of_days(since, until, datetime.now(UTC))
+    except ValueError as error:
+        raise PageError(f"These dates cannot be used: {error}.") from None

@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
 from moldau.core.base.pending import Pending
-from moldau.core.protocol.batch import Record, build_batch
-from moldau.core.replication.partition import Partition
+from moldau.core.server.audit.access_events import AccessEvents
+from moldau.core.server.audit.audit_topic import AuditTopic
 from moldau.core.server.audit.move_events import move_event
 from moldau.core.server.audit.request_events import install_audit
+from moldau.core.server.config.broker_config import BROKER
+from moldau.security.audit.config import ALL
 from moldau.security.audit.event_queue import AuditEventQueue
-from moldau.security.audit.events import CONTENT_TYPE, AuditEventFactory, AuditEventType
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
 from moldau.security.audit.journal import AuditFileEnd, AuditJournal, AuditWrite
 
@@ -34,9 +36,8 @@ BATCH_EVENTS_MAX = 500
 LINGER_MS = 50  # events within this time form one batch
 RETRY_MS = 1000
 REASON_MAX = 1000  # characters
-TOPIC_LOOKUPS_MAX = 40
-TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
-HEADERS = (("content-type", CONTENT_TYPE.encode()),)
+QUICK_RETRIES = 40  # the topic is probably being created, or is changing its leader
+CLOSING_RETRIES = 5
 
 
 class Auditor:
@@ -65,11 +66,17 @@ class Auditor:
         )
         self.trail = AuditEventQueue(config, maker, env.clock, self._wake)
         self._busy = False  # a batch is in flight or scheduled
-        self._looked = 0  # failed lookups of the topic
+        self._topic = AuditTopic(config, services) if config.topic else None
+        self._topic_failures = 0  # failed appends in a row
+        self._has_failed = False  # the batch in flight has failed, and the error has been logged
+        logs_accesses = config.authorization == ALL and BROKER in services.config.process_roles
+        self.accesses = AccessEvents(config, self.trail, services) if logs_accesses else None
         self._closing: Pending[bool] | None = None
 
     def tick(self, now_ms: int) -> None:
         self.trail.tick(now_ms)
+        if self.accesses is not None:
+            self.accesses.tick()
 
     def close(self) -> Pending[bool]:
         """Queue the final event, and return a Pending that completes when all events are written."""
@@ -115,66 +122,51 @@ class Auditor:
 
     def _publish(self, events: list[bytes], lines: list[bytes]) -> None:
         """Append the lines to the audit topic, and finish the batch once they are committed."""
-        if not self._config.topic:
+        if self._topic is None or not lines:
             self._done(events)
             return
 
-        def again() -> None:
-            self._publish(events, lines)
-
-        partition = self._services.replicas.get(self._config.topic, 0)
-        if partition is None:
-            self._services.controller.ensure_topics([self._config.topic])
-            self._looked += 1
-            if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is probably still being created, so look again soon
-                self._env.later(LINGER_MS, again)
+        def appended(outcome: int | KafkaError) -> None:
+            if isinstance(outcome, KafkaError):
+                self._topic_failed(outcome, lambda: self._publish(events, lines))
             else:
-                self._failed(f"topic {self._config.topic} has no partition on this broker", again)
-            return
-        self._looked = 0
-        try:
-            while lines:
-                lines = lines[_append(partition, lines, self._env.clock.wall_ms()) :]
-        except KafkaError as error:
-            self._failed(error.message or error.code.name, again)
-            return
-        partition.when_committed(
-            partition.end_offset,
-            lambda code: self._done(events) if code is ErrorCode.NONE else self._failed(ErrorCode(code).name, again),
-        )
+                self._topic_failures = 0
+                self._publish(events, lines[outcome:])
+
+        self._topic.append(lines, appended)
+
+    def _topic_failed(self, error: KafkaError, again: Callable[[], None]) -> None:
+        """Schedule `again` after a failed append to the topic. During a shutdown, soon continue without the topic."""
+        why = f"topic {self._config.topic}: {error.message or error.code.name}"
+        node = self._services.config
+        is_alone = len(node.quorum_voters) <= 1 and set(self._services.controller.image.brokers) == {node.node_id}
+        may_pass = not is_alone or error.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE)
+        self._topic_failures += 1
+        if self._closing is not None and self._topic_failures > (QUICK_RETRIES if is_alone else CLOSING_RETRIES):
+            log.warning("the last audit events are missing from the %s", why)
+            self._topic = None
+            again()
+        elif self._closing is not None or (may_pass and self._topic_failures < QUICK_RETRIES):
+            self._env.later(LINGER_MS, again)
+        else:
+            # In a cluster, the topic can only recover if the nodes can still log in to each other.
+            self._failed(why, again, blocks_logins=is_alone)
 
     def _done(self, events: list[bytes]) -> None:
         """Remove the written events from the queue and start the next batch."""
-        if self.trail.failing:
+        if self._has_failed:
             log.info("the audit log can be written again")
-        self.trail.failing = False
+        self._has_failed = self.trail.failing = False
         self.trail.written(events)
         self._write_next()
 
-    def _failed(self, why: str, again: Callable[[], None]) -> None:
-        """Mark the audit log as failing and schedule `again` as a retry."""
-        if not self.trail.failing:
+    def _failed(self, why: str, again: Callable[[], None], *, blocks_logins: bool = True) -> None:
+        """Report a failed write and schedule `again`. `blocks_logins` applies to `moldau.audit.when.full=refuse`."""
+        if not self._has_failed:
             log.error("the audit log cannot be written: %s", why)
-        self.trail.failing = True
+        self._has_failed = True
+        self.trail.failing = blocks_logins
         self._env.later(RETRY_MS, again)
-
-
-def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
-    """Append the first lines as one batch that fits the topic's size limit, and return their count.
-
-    Raise KafkaError if the partition rejects the batch.
-    """
-    count = len(lines)
-    while True:
-        batch = build_batch([Record(at, now_ms, None, line, HEADERS) for at, line in enumerate(lines[:count])])
-        try:
-            partition.append(batch)
-        except KafkaError as error:
-            if error.code not in TOO_LARGE or count == 1:
-                raise  # if a single event is too large, the operator must raise the topic's size limit
-            count //= 2
-        else:
-            return count
 
 
 def create_auditor(env: NodeEnvironment, services: BrokerServices, table: DispatchTable, run: str) -> Auditor | None:
@@ -184,6 +176,8 @@ def create_auditor(env: NodeEnvironment, services: BrokerServices, table: Dispat
     maker = AuditEventFactory(services.controller.image.cluster_id, services.config.node_id, run)
     auditor = Auditor(env, services, maker)
     services.audit = auditor.trail
+    if auditor.accesses is not None:
+        services.audit_access = auditor.accesses.permitted
     if services.tenant_limits is not None:
         services.tenant_limits.on_logged = lambda reached, count: auditor.trail.limit_reached(
             {

@@ -27,7 +27,7 @@ def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
 def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
     """Return whether the client may read a topic, given by name or id. An unknown id is allowed.
 
-    A follower needs CLUSTER_ACTION, which covers all topics.
+    A follower needs CLUSTER_ACTION, which covers all topics. Any other permitted read is reported to the audit log.
     """
     if follower:
         return AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION)
@@ -36,7 +36,10 @@ def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool
         if image is None:
             return True
         topic = image.name
-    return AccessCheck(ctx).topic(AclOperation.READ, topic)
+    allowed = AccessCheck(ctx).topic(AclOperation.READ, topic)
+    if ctx.services.audit_access is not None and allowed:
+        ctx.services.audit_access(ctx, "read", topic)
+    return allowed
 
 
 def denial_of(ctx: RequestContext, topic_id: bytes) -> ErrorCode:

@@ -118,15 +118,20 @@ def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, vers
 
 
 def _is_writable(ctx: RequestContext, ask: AccessCheck, topic: str) -> bool:
-    """Return whether the client may produce to a topic.
-
-    CLUSTER_ACTION is enough for a dead-letter topic, because brokers produce dead letters to each other.
-    """
-    return ask.topic(AclOperation.WRITE, topic) or (
-        topic in ctx.image.topics_by_name
-        and ctx.config_view.log_config(ctx.image, topic).takes_dead_letters
-        and ask.cluster(AclOperation.CLUSTER_ACTION)
+    """Return whether the client may produce to a topic, and report a permitted write to the audit log."""
+    allowed = ask.topic(AclOperation.WRITE, topic) or (
+        _is_written_by_nodes(ctx, topic) and ask.cluster(AclOperation.CLUSTER_ACTION)
     )
+    if ctx.services.audit_access is not None and allowed:
+        ctx.services.audit_access(ctx, "write", topic)
+    return allowed
+
+
+def _is_written_by_nodes(ctx: RequestContext, topic: str) -> bool:
+    """Return whether nodes produce to this topic at its leader, as they do with dead letters and audit events."""
+    if ctx.services.audit is not None and topic == ctx.services.audit.topic:
+        return True
+    return topic in ctx.image.topics_by_name and ctx.config_view.log_config(ctx.image, topic).takes_dead_letters
 
 
 def install_produce_fast_path(table: DispatchTable) -> None:
@@ -162,8 +167,15 @@ def install_produce_fast_path(table: DispatchTable) -> None:
 
 
 def _may_write(ctx: RequestContext, topic: TopicProduceData) -> bool:
+    """Return whether the client has a permission to write that may be cached, and report it to the audit log."""
     name = topic_name_of(ctx, topic, topic_fields(ProduceRequest))
-    return name is not None and AccessCheck(ctx).topic(AclOperation.WRITE, name)
+    if name is None or not AccessCheck(ctx).topic(AclOperation.WRITE, name):
+        return False
+    if ctx.services.audit_access is None:
+        return True
+    ctx.services.audit_access(ctx, "write", name)
+    # A missing topic gets no event, so a cached permission would hide the writes after its creation.
+    return name in ctx.image.topics_by_name
 
 
 def _transactional(request: ProduceRequest) -> bool:

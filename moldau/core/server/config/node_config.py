@@ -94,6 +94,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     with_tls = [name for name, _, _ in opened if broker.protocol(name) in (SSL, SASL_SSL)]
     for name in ("groups", "share", "remote"):
         sections[name].check()
+    sections["audit"].check(has_authorizer=bool(broker.authorizer_class_name))
     return NodeConfig(
         **sections,
         topics=parse(LogConfig, topic_defaults(settings)),

@@ -71,6 +71,8 @@ class BrokerServices:
     load: LoadReporter
     authorizer: Authorizer | None = None
     audit: AuditEventQueue | None = None
+    # Takes a client's permitted "read" or "write" of a topic. None unless the audit log has such events.
+    audit_access: Callable[[ClientIdentity, str, str], None] | None = None
     trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker
     quotas: ClientQuotaManager | None = None  # None while no client quota is defined
     logins: LoginServices | None = None  # for SASL listeners

@@ -21,7 +21,6 @@ from moldau.core.protocol.messages.alter_user_scram_credentials import (
 )
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from moldau.core.server.audit.auditor import _append
 from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.audit.journal import AuditWrite
 from moldau.security.audit.verification import AuditVerification, verify
@@ -175,33 +174,3 @@ def test_logins_are_written_down_without_any_secret(tmp_path: Path) -> None:
         (None, "PLAIN", "failure"),
         ("User:bob", "SCRAM-SHA-256", "failure"),
     ]
-
-
-class SmallTopic:
-    """Takes batches of so many bytes, as a partition does whose segments are small."""
-
-    def __init__(self, bytes_max: int) -> None:
-        self.bytes_max = bytes_max
-        self.lines: list[bytes | None] = []
-
-    def append(self, batch: bytes) -> int:
-        if len(batch) > self.bytes_max:
-            raise KafkaError(ErrorCode.RECORD_LIST_TOO_LARGE)
-        self.lines += [record.value for each in read_batches(batch) for record in each.records()]
-        return 0
-
-
-def test_many_events_reach_a_topic_that_takes_few_at_once() -> None:
-    lines = [b"%d" % number * 50 for number in range(100)]
-    topic: Any = SmallTopic(2000)
-    left = lines
-    while left:
-        left = left[_append(topic, left, 0) :]
-    assert topic.lines == lines
-
-
-def test_an_event_larger_than_any_batch_raises() -> None:
-    topic: Any = SmallTopic(100)
-    with pytest.raises(KafkaError):
-        _append(topic, [b"x" * 100], 0)
-    assert topic.lines == []

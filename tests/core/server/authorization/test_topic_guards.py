@@ -84,7 +84,7 @@ def test_only_plainly_allowed_produce_requests_take_the_fast_path(monkeypatch: p
         AclOperation.WRITE,
         permission=AclPermissionType.ALLOW,
     )
-    services = SimpleNamespace(authorizer=Authorizer([entry]))
+    services = SimpleNamespace(audit_access=None, authorizer=Authorizer([entry]))
     ctx = RequestContext(cast(Any, services), "PLAINTEXT", "h", ("h", 1))
 
     def way(*names: str, attributes: int = 0) -> Any:
