@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+import select
 import sys
 import time
 from bisect import bisect_left
@@ -16,7 +17,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import repeat
 from operator import attrgetter
-from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
 from moldau.client.config import Connection
@@ -651,9 +651,10 @@ def _first_gap(position: int, batches: Batches) -> int | None:
 def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:
     """Wait until some connections have incoming data, and return them.
 
-    This uses a selector because `select.select` supports only file descriptors below 1024.
+    This uses `poll` because `select.select` supports only file descriptors below 1024.
     """
-    with DefaultSelector() as selector:
-        for link in links:
-            selector.register(link, EVENT_READ, link)
-        return [key.data for key, _ in selector.select(timeout_s)]
+    by_descriptor = {link.fileno(): link for link in links}
+    poller = select.poll()
+    for descriptor in by_descriptor:
+        poller.register(descriptor, select.POLLIN)
+    return [by_descriptor[descriptor] for descriptor, _ in poller.poll(max(timeout_s, 0) * 1000)]

@@ -19,6 +19,8 @@ _CACHED_VARINTS_MAX = 1 << 14
 _NULL, _ZERO = b"\1", b"\0"
 _PLAIN_START = b"\0\0"  # the start of a record with no attributes and a timestamp delta of 0
 _COMPRESSED_FROM_BYTES = 512  # a smaller batch would hardly shrink
+# The broker decompresses each batch of a compacted topic. For a smaller batch, that costs more than writing it.
+_COMPRESSED_CHANGES_FROM_BYTES = 4096
 _UNCOMPRESSED = by_name("none")
 
 RecordHeaders = Sequence[tuple[str, str | bytes | None]]
@@ -57,23 +59,29 @@ class KeyValueBatch:
         self._timestamp = timestamp
         self._codec = codec
 
-    def add(self, key: bytes | None, value: bytes | None) -> bool:
-        """Add a record if it fits or is the first. Return whether it was added."""
-        body = b"".join(
-            (
-                _PLAIN_START,
-                OFFSET_DELTAS[self.records],
-                _NULL if key is None else _VARINTS[len(key)] + key,
-                _NULL if value is None else _VARINTS[len(value)] + value,
-                _ZERO,
+    def fill(self, keys: Sequence[bytes | None], values: Sequence[bytes | None], start: int) -> int:
+        """Add the records from the index `start` on, as long as they fit. Return the index of the next record.
+
+        An empty batch takes a record of any size.
+        """
+        for index in range(start, len(keys)):
+            key = keys[index]
+            value = values[index]
+            body = b"".join(
+                (
+                    _PLAIN_START,
+                    OFFSET_DELTAS[self.records],
+                    _NULL if key is None else _VARINTS[len(key)] + key,
+                    _NULL if value is None else _VARINTS[len(value)] + value,
+                    _ZERO,
+                )
             )
-        )
-        self._room -= RECORD_BYTES + len(body)
-        if self._room < 0 and self.records:
-            return False
-        self._parts += _VARINTS[len(body)], body
-        self.records += 1
-        return True
+            self._room -= RECORD_BYTES + len(body)
+            if self._room < 0 and self.records:
+                return index
+            self._parts += _VARINTS[len(body)], body
+            self.records += 1
+        return len(keys)
 
     def with_producer(self, producer: Producer) -> bytes:
         """Return the finished batch."""
@@ -82,7 +90,7 @@ class KeyValueBatch:
             data,
             count=self.records,
             timestamp=self._timestamp,
-            compression=self._codec if len(data) >= _COMPRESSED_FROM_BYTES else _UNCOMPRESSED,
+            compression=self._codec if len(data) >= _COMPRESSED_CHANGES_FROM_BYTES else _UNCOMPRESSED,
             producer=producer,
             transactional=True,
         )

@@ -35,7 +35,7 @@ class ColumnReader:
         # Unlike `select`, `with_columns` repeats a constant for every row.
         computed = frame.with_columns_seq(**self._computed) if self._computed else frame
         columns = {name: computed[name] for name in self._computed}
-        columns |= {name: frame[field].alias(name) for name, field in self._fields.items()}
+        columns |= {name: frame.get_column(field).alias(name) for name, field in self._fields.items()}
         for name, text in self._constants.items():
             columns[name] = constant_column(name, text, pl.String, frame.height)
         return [columns[name] for name in self._names]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from functools import cache
@@ -29,6 +30,11 @@ class WorkClock(threading.local):
 
 
 WORK_CLOCK = WorkClock()
+
+
+def are_kernels_imported(module: str) -> bool:
+    """Return whether a module of the package `kernels` is imported, so that even a small batch gains from it."""
+    return f"{__package__}.kernels.{module}" in sys.modules
 
 
 @cache

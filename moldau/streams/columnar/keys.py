@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Any
 
 import numpy as np
@@ -19,7 +20,8 @@ import polars as pl
 from moldau.core.protocol.partitioner import cached_hashes, partition_of
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_columns
-from moldau.streams.columnar.kernel_loading import load_kernels
+from moldau.streams.columnar.kernel_loading import are_kernels_imported, load_kernels
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.columnar.serde import key_of
 
 NULL_GROUP = rb"\N"
@@ -31,8 +33,7 @@ _ESCAPED = r'["\\\x00-\x1f]'  # the characters that JSON must escape
 _TEXTS = frozenset({pl.String, pl.Binary})
 _LOOKUP_ROWS = 4096
 _KEYS_MIN = 64  # With fewer keys than this, processing them one by one is faster.
-# Smaller batches look up the hashes of short keys in a cache, because live input repeats its keys in each stage and in
-# later commits.
+# A smaller batch is not worth importing the kernels. Without them, it looks up the hashes of short keys in a cache.
 _CACHED_BATCH_KEYS = 256
 
 
@@ -150,12 +151,14 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     result = np.zeros(len(keys), np.int64)
     if partitions == 1:
         return result
-    if len(keys) < _CACHED_BATCH_KEYS:
+    is_small = len(result) < _CACHED_BATCH_KEYS
+    kernels = load_kernels("span_kernels") if not is_small or are_kernels_imported("span_kernels") else None
+    if kernels is not None:
+        kernels.partition_keys(*(_few_spans(keys.to_list()) if is_small else spans_of(keys)), partitions, result)
+        return result
+    if is_small:
         return (np.array(cached_hashes(keys.to_list()), np.int64) & 0x7FFF_FFFF) % partitions
     data, begins, sizes = spans_of(keys)
-    if (kernels := load_kernels("span_kernels")) is not None:
-        kernels.murmur2(data, begins, sizes, int(_SEED), int(_M), result)
-        return (result & 0x7FFF_FFFF) % partitions
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)
         if len(places) < _KEYS_MIN:
@@ -165,6 +168,13 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
             padded[:, :size] = data[begins[places, None] + np.arange(size)]
             result[places] = (_murmur2(padded.view("<u4"), size) & np.uint32(0x7FFF_FFFF)) % partitions
     return result
+
+
+def _few_spans(keys: list[bytes]) -> ValueSpans:
+    """Copy keys into one buffer, with as few calls of NumPy as possible."""
+    sizes = list(map(len, keys))
+    begins = np.fromiter(accumulate(sizes, initial=0), np.int64, len(keys))
+    return ValueSpans(np.frombuffer(bytearray().join(keys), np.uint8), begins, np.fromiter(sizes, np.int64, len(keys)))
 
 
 def _murmur2(words: npt.NDArray[np.uint32], size: int) -> npt.NDArray[np.uint32]:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 import numpy as np
@@ -88,7 +88,14 @@ class ValueSerde:
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
         """Decode all values in one call. Return None if they have to be decoded one by one."""
-        lines = records.lines if self._plain is None and len(records) else None
+        if self._plain is not None or not len(records):
+            return None
+        if len(records) < _LINES_MIN and self._searches_left <= 0:
+            try:
+                return list(map(self._json.decode, cast(Sequence[bytes], records.values)))
+            except Exception:  # noqa: BLE001 - a value may be null, and __post_init__ may raise anything
+                return None
+        lines = records.lines
         return None if lines is None else self._decode_lines(lines, records.packed()[1][1:] - 1)
 
     def _decode_lines(self, lines: Any, feeds: Numbers) -> list[Any] | None:

@@ -76,14 +76,14 @@ class CombinedTasks(OperatorServices):
         partitions.clear()
         for sender, frame, owners in inputs:
             numbers = repeat(owners) if isinstance(owners, int) else owners.tolist()
-            partitions.update(zip(_converted(frame[GROUP_KEY], convert), numbers, strict=False))
+            partitions.update(zip(_converted(frame.get_column(GROUP_KEY), convert), numbers, strict=False))
             self._operator.add(sender, frame)
         self._operator.advance(progress, now_ms)
         return sum(rows.frame.height for rows in inputs)
 
     def _owners(self, results: pl.DataFrame) -> Owners:
         # Only the matches of a join by foreign key have unknown keys. Nothing depends on their partitions.
-        keys = _converted(results[KEY], self._combination.result_key)
+        keys = _converted(results.get_column(KEY), self._combination.result_key)
         return np.fromiter(map(self.routed.partitions.get, keys, repeat(self.partition)), np.int64, results.height)
 
 

@@ -88,7 +88,7 @@ class OperatorServices:
         owners = self._owners(frame)
         names = frame.columns
         places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if OFFSET in names else None
-        times = [] if STREAM_TIME in names else [frame[TIME].alias(STREAM_TIME)]
+        times = [] if STREAM_TIME in names else [frame.get_column(TIME).alias(STREAM_TIME)]
         results = frame if _DROPPED.isdisjoint(names) else drop_columns(frame, *_DROPPED)
         results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
         if self._passes_future:

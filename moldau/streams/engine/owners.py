@@ -21,7 +21,7 @@ def owners_of(frame: pl.DataFrame, owners: Owners) -> Owners:
 
 
 def owner_at(owners: Owners, index: int) -> int:
-    return owners if isinstance(owners, int) else int(owners[index])
+    return owners if isinstance(owners, int) else int(owners.item(index))
 
 
 def runs(owners: Owners, size: int) -> list[tuple[int, int, int]]:

@@ -142,10 +142,10 @@ class ShuffleWriter:
             return
         batches = [batch] if self._combiner is None else self._combiner.combine(batch)
         for frame in (frame for piece in batches for frame in rejections.attempt(piece, self._rows)):
-            if not self._what.keeps_null_keys and frame[GROUP_KEY].null_count():
+            if not self._what.keeps_null_keys and frame.get_column(GROUP_KEY).null_count():
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
                 frame = frame.drop_nulls(GROUP_KEY)
-            if frame[STREAM_TIME].max() == FUTURE:
+            if frame.get_column(STREAM_TIME).max() == FUTURE:
                 by_sender = split_rows(frame, owners_of(frame, owners))
                 frame = pl.concat(self._without_future(rows, sender, rejections) for sender, rows in by_sender)
             if frame.height:
@@ -233,7 +233,7 @@ class ShuffleWriter:
 
     def _send(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Send rows to the partitions of their keys. Rows of several senders are sent in the first one's name."""
-        self._send_to(frame, self._targets_of(frame[GROUP_KEY], senders), owner_at(senders, 0))
+        self._send_to(frame, self._targets_of(frame.get_column(GROUP_KEY), senders), owner_at(senders, 0))
 
     def _targets_of(self, keys: pl.Series, senders: Owners) -> Owners:
         """Return the partition of each key. A row without a key stays in its sender's partition."""

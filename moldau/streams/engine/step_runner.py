@@ -108,6 +108,7 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
+        self._root_frame: pl.DataFrame | None = None  # the frame that `run` is working on
         # These functions search other steps, which is too slow to repeat for each batch.
         self._calls_functions = cache(calls_functions)
         self._needs_old_values = cache(needs_old_values)
@@ -124,10 +125,12 @@ class StepRunner:
         """Run the steps after `step` on its output `batch`."""
         if step.is_updating:
             rejections.mark_old_values(batch.frame)
+        self._root_frame = None if isinstance(step.what, _STATELESS) else batch.frame
         if self.sent and not isinstance(step.what, JoinNode):
             self._run_with_sent_results(step, batch, rejections)
         else:
             self._run(step, batch, rejections)
+        self._root_frame = None
 
     def _run_with_sent_results(self, root: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Run the steps after `root`. For a retraction, reuse the stored result instead of computing it again.
@@ -198,7 +201,9 @@ class StepRunner:
         elif isinstance(what, SinkNode | RouteNode):
             self._write(step, what, for_topics(batch, step), rejections)
         else:
-            self._forward(receiver, _handed_over(_settled(batch, step), receiver), rejections)
+            if batch.frame is not self._root_frame:  # Otherwise, no step has removed a row.
+                batch = _settled(batch, step)
+            self._forward(receiver, _handed_over(batch, receiver), rejections)
 
     def _write(self, step: Step, sink: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Write the output of `step` to its topics. A consistent table is written at the end of the commit."""

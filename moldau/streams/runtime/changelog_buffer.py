@@ -43,15 +43,17 @@ class ChangelogBuffer:
             *chunks, last = self._chunks(as_spans(keys), as_spans(values), kernels)
             batches += [*chunks, last._replace(written=written)]
             return
-        batch = batches[-1] if batches and isinstance(batches[-1], KeyValueBatch) else None
+        keys = as_list(keys)
+        values = as_list(values)
+        added = 0
         # A batch reports only the offset of its last record, so it must not outgrow another caller's records.
-        if batch is not None and batch.written not in (None, written):
-            batch = None
-        for key, value in zip(as_list(keys), as_list(values), strict=True):
-            while batch is None or not batch.add(key, value):
-                batch = KeyValueBatch(self._batch_bytes, time.time_ns() // 1_000_000, _codec(self._compression))
-                batches.append(batch)
-        assert batch is not None
+        if batches and isinstance(batches[-1], KeyValueBatch) and batches[-1].written in (None, written):
+            batch = batches[-1]
+            added = batch.fill(keys, values, 0)
+        while added < len(keys):
+            batch = KeyValueBatch(self._batch_bytes, time.time_ns() // 1_000_000, _codec(self._compression))
+            batches.append(batch)
+            added = batch.fill(keys, values, added)
         batch.written = written
 
     def _chunks(self, keys: ValueSpans, values: ValueSpans, kernels: ModuleType) -> Iterator[EncodedBatch]:

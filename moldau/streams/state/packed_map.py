@@ -50,7 +50,7 @@ class PackedMap:
 
     def _clear(self) -> None:
         self._table = PackedEntries()
-        self._read: Writes = {}  # the result of the last small `get_many`, so that `put` need not read it again
+        self._read: Writes = {}  # the latest results of `get`, so that `put` need not look them up again
         self._order: PackedOrder | None = None  # built by the writing thread's first scan
         # Maps the start of a range to a later key. All disk entries between the two are hidden by packed entries.
         self._skips: dict[bytes, bytes] = {}
@@ -77,15 +77,19 @@ class PackedMap:
     def get(self, key: bytes) -> bytes | None:
         if key in (latest := self._buffer.latest):
             return latest[key]
+        if key in (read := self._read):
+            return read[key]
         entry = self._table.find(key)[1]
-        return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
+        value = self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
+        if len(read) >= COLUMN_MIN:
+            read.clear()
+        read[key] = value
+        return value
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         if len(keys) >= COLUMN_MIN:
             return self.get_column(as_spans(keys)).to_list()
-        values = list(map(self.get, keys))
-        self._read = dict(zip(keys, values, strict=True))
-        return values
+        return list(map(self.get, keys))
 
     def get_column(self, keys: ValueSpans) -> ValueSpans:
         self._pack()
@@ -99,7 +103,7 @@ class PackedMap:
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
         buffer = self._buffer
-        if value != (self._read[key] if key in self._read and key not in buffer.latest else self.get(key)):
+        if value != self.get(key):
             buffer.latest[key] = buffer.new[key] = value
 
     delete = put

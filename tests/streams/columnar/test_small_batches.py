@@ -7,6 +7,7 @@ import numpy as np
 import polars as pl
 import pytest
 
+from moldau.core.protocol.partitioner import partition_of
 from moldau.streams import App
 from moldau.streams.columnar import batch, binary, frames, grouping, keys, records, serde
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind, ColumnBatch
@@ -87,6 +88,21 @@ def test_decoding(dice):
             return error.index, str(error)
 
     assert_same_on_both_paths(compute)
+
+
+def test_decoding_a_batch(dice):
+    values = dice.choices([b"1.5", b"2", b"1 2", b"", None], [8, 8, 1, 1, 1], k=4)
+    fetched = records.from_lists([None] * 4, values, [0] * 4, range(4))
+    expected = list(map(float, values)) if set(values) <= {b"1.5", b"2"} else None
+    assert serde.ValueSerde(value_type(float)).decode_batch(fetched) == expected
+
+
+@pytest.mark.parametrize("has_kernels", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_partitions_of_few_keys(dice, monkeypatch, has_kernels):
+    monkeypatch.setattr(keys, "are_kernels_imported", lambda _: has_kernels)
+    for count in 0, 1, 30:
+        given = [dice.randbytes(dice.randrange(12)) for _ in range(count)]
+        assert keys.partitions_of(binary.binary(given), 7).tolist() == [partition_of(key, 7) for key in given]
 
 
 @pytest.mark.parametrize("kind", [int, str])

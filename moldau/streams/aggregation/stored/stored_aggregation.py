@@ -262,11 +262,12 @@ class StoredAggregation(QueryableOperator):
         if self._skips_same_rows:
             self._groups.apply(batch, expires_ms)
             places = [(at, group) for at, group in places if batch.old[at] != batch.new[at]]
-        olds = [self._groups.result(group, batch.old[at]) for at, group in places]
+        groups = [group for _, group in places]
+        olds = self._groups.results_of(groups, [batch.old[at] for at, _ in places])
         if not self._skips_same_rows:
             self._groups.apply(batch, expires_ms)
-        for (at, group), old in zip(places, olds, strict=True):
-            new = self._groups.result(group, batch.new[at], self._fail_group)
+        news = self._groups.results_of(groups, [batch.new[at] for at, _ in places], self._fail_group)
+        for group, old, new in zip(groups, olds, news, strict=True):
             self._changed[group] = self._changed.get(group, (old,))[0], new
 
     def _fail_group(self, group: bytes, error: Exception) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, repeat
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import msgspec
@@ -300,6 +301,16 @@ class StoredGroups:
             return self._row(*cells, *values)
         start = key_time(group)
         return self._row(*cells, start, self._window.end(start), *values)
+
+    def results_of(self, groups: Sequence[bytes], rows: Sequence[Any], failed: OnFailure | None = None) -> list[Any]:
+        """Do the same as `result` for several groups. Counts and sums are computed one aggregate at a time."""
+        is_simple = self.has_only_sums and self._window is None and not self._inexact
+        if not is_simple or len(rows) < 2 or None in rows or min(map(itemgetter(1), rows)) <= 0:
+            return [self.result(group, row, failed) for group, row in zip(groups, rows, strict=True)]
+        stored = list(zip(*rows, strict=True))
+        cells = zip(*map(self._decode_cells, stored[0]), strict=True)
+        values = [map(tally.result, stored[at], repeat(self._unused)) for at, _, tally in self._numbered]
+        return list(map(self._row, *cells, *values))
 
     def get(self, group: bytes, failed: OnFailure | None = None) -> Any:
         stored = self._store.get(_GROUP + group)

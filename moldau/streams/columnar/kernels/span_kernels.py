@@ -17,6 +17,8 @@ _INLINE_BYTES = 12
 _AHEAD_VALUES = 8
 _AHEAD_BYTES = 1024
 _UINT32 = (1 << 32) - 1
+_MURMUR_SEED = 0x9747B28C
+_MURMUR_FACTOR = 0x5BD1E995
 _UUID = np.frombuffer(b"00000000-0000-0000-0000-000000000000", np.uint8)
 HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
 
@@ -158,10 +160,11 @@ def are_uuids(views: Any, view_bytes: Any, buffers: Any, sizes: Any) -> bool:
 
 
 @scanner
-def murmur2(data: Any, begins: Any, sizes: Any, seed: int, factor: int, hashes: Any) -> None:
-    """Compute Kafka's hash of each key."""
+def partition_keys(data: Any, begins: Any, sizes: Any, partitions: int, result: Any) -> None:
+    """Compute the partition of each key with Kafka's murmur2 hash."""
+    factor = _MURMUR_FACTOR
     for index in range(len(sizes)):
-        hashed = seed ^ sizes[index]
+        hashed = _MURMUR_SEED ^ sizes[index]
         for start in range(0, sizes[index], 4):
             count = min(4, sizes[index] - start)
             block = 0
@@ -173,7 +176,7 @@ def murmur2(data: Any, begins: Any, sizes: Any, seed: int, factor: int, hashes: 
             else:
                 hashed = (hashed ^ block) * factor & _UINT32
         hashed = (hashed ^ hashed >> 13) * factor & _UINT32
-        hashes[index] = hashed ^ hashed >> 15
+        result[index] = ((hashed ^ hashed >> 15) & _UINT32 >> 1) % partitions
 
 
 @scanner

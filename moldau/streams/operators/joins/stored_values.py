@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -127,10 +127,22 @@ class Results:
             return
         columns, numbers = self._take()
         firsts, counts = summed(numbers, *columns)
-        order = (counts > 0).argsort(kind="stable")
-        ends = np.abs(counts[order]).cumsum()
-        for start in range(0, total := ends.item(-1) if len(ends) else 0, BATCH_ROWS):
-            at = order[ends.searchsorted(np.arange(start, min(start + BATCH_ROWS, total)), "right")]
+        is_new = counts > 0
+        order = is_new.argsort(kind="stable")
+        for at in _repeated_in_batches(order, np.abs(counts[order])):
             lefts, rights, *rest = take_columns(columns, firsts[at])
-            kinds = np.where(counts[at] > 0, int(ChangeKind.INSERT), int(ChangeKind.RETRACT)).astype(np.int8)
-            self.output.emit(frame_of([*rest, pl.Series(CHANGE, kinds)]), lefts, rights)
+            inserts = int(np.count_nonzero(is_new[at]))
+            kinds = constant_column(CHANGE, int(ChangeKind.RETRACT), pl.Int8, len(at) - inserts)
+            kinds.extend(constant_column(CHANGE, int(ChangeKind.INSERT), pl.Int8, inserts))
+            self.output.emit(frame_of([*rest, kinds]), lefts, rights)
+
+
+def _repeated_in_batches(indexes: Numbers, copies: Numbers) -> Iterator[Numbers]:
+    """Repeat each index as often as `copies` says, and yield the result in pieces of at most `BATCH_ROWS`."""
+    total = int(copies.sum())
+    if 0 < total == len(indexes) <= BATCH_ROWS:
+        yield indexes
+        return
+    ends = copies.cumsum()
+    for start in range(0, total, BATCH_ROWS):
+        yield indexes[ends.searchsorted(np.arange(start, min(start + BATCH_ROWS, total)), "right")]
