@@ -37,6 +37,7 @@ from moldau.client.declarative.items import (
 )
 from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
+from moldau.client.declarative.password_check import password_warnings
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
 from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.errors import DENIED_RESOURCES, UnsupportedApi
@@ -256,7 +257,13 @@ def _compare(
         message(f"note: {note}")
     for change in apply_plan.changes:
         click.echo(f"{change.sign} {change.text}")
-    return apply_plan, Applier(connection, cluster, ledger, client, delete_with_note)
+    applier = Applier(connection, cluster, ledger, client, delete_with_note)
+    warnings = applier.warnings(apply_plan.changes)
+    if not new_passwords:
+        warnings += password_warnings(connection, wanted.items, current, "apply with --new-passwords")
+    for warning in warnings:
+        message(warning)
+    return apply_plan, applier
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:

@@ -82,6 +82,9 @@ class SupervisorConfig:
     metrics_errors: bool = option(
         "metrics.errors", False, doc="Whether metrics include each part's last error, which may quote a record."
     )
+    new_passwords: bool = option(
+        "new.passwords", False, doc="Whether each start also sets the passwords of existing users and mirrors."
+    )
     log_file_bytes: int = option(
         "log.file.bytes", 8 << 20, at_least=1024, doc="The size at which a part's log file is rotated."
     )

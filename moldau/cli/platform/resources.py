@@ -18,6 +18,7 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.declarative.applier import Applier
 from moldau.client.declarative.current_state import current_state, group_settings
 from moldau.client.declarative.items import SETTING, TOPIC, DeclaredState, PlanRejected
+from moldau.client.declarative.password_check import password_warnings
 from moldau.client.declarative.planner import plan
 from moldau.client.errors import NotListening, suppress_codes
 from moldau.client.model import LATEST, PartitionKey
@@ -25,6 +26,7 @@ from moldau.core.base.errors import ErrorCode
 
 _RETRY_S = 0.25
 _DEFAULT = -1
+_NEW_PASSWORDS = "run `moldau up --new-passwords`, or set new.passwords = true in [up]"
 # These errors are ignored when creating a topic that one service writes and another reads. A missing right need not be
 # a problem, because the services may run as another user. If they lack the right too, they report that themselves.
 _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
@@ -38,7 +40,9 @@ def wait_for_cluster(connection: Connection) -> None:
     retry_while(NotListening, connection.check, connection.timeout_s, _RETRY_S)
 
 
-def apply_resources(connection: Connection, wanted: DeclaredState, links: Collection[str]) -> list[str]:
+def apply_resources(
+    connection: Connection, wanted: DeclaredState, links: Collection[str], *, new_passwords: bool = False
+) -> list[str]:
     """Create and update the declared resources as `moldau apply` does, and return a line for each change.
 
     Nothing is deleted. `links` names the topics that one of the platform's services writes and another reads. If such a
@@ -51,7 +55,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     named = {key.name for key in wanted.items if key.kind in (TOPIC, SETTING)}
     current, _ = current_state(connection, cluster, {key.kind for key in wanted.items}, None, named)
     current |= group_settings(connection, wanted.items)
-    planned = plan(wanted.items, current, ())
+    planned = plan(wanted.items, current, (), new_passwords=new_passwords)
     if planned.problems:
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
     # Do not add these resources to the list of resources that `moldau apply` manages. `moldau apply --prune` could
@@ -59,6 +63,9 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     applier = Applier(connection, cluster, None, None)
     applier.check(planned.changes)
     done = [f"skipped: {difference}" for difference in planned.skipped] + [f"note: {note}" for note in planned.notes]
+    done += applier.warnings(planned.changes)
+    if not new_passwords:
+        done += password_warnings(connection, wanted.items, current, _NEW_PASSWORDS)
     applier.apply(planned.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
         with suppress_codes(KafkaException, *_TOLERATED):

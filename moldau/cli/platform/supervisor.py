@@ -276,7 +276,10 @@ class PlatformSupervisor:
             await asyncio.to_thread(resources.wait_for_cluster, connection)
         elif brokers := self.parts[PartKind.BROKER].checked.brokers:
             file.resources.limit_replicas(brokers)  # cap replication factors that were written for a larger cluster
-        for line in await asyncio.to_thread(resources.apply_resources, connection, file.resources, links):
+        lines = await asyncio.to_thread(
+            resources.apply_resources, connection, file.resources, links, new_passwords=file.config.new_passwords
+        )
+        for line in lines:
             self.note(line)
 
     async def _drain(self, is_hurried: Callable[[], bool]) -> None:

@@ -35,13 +35,16 @@ if TYPE_CHECKING:
 )
 @repeated_option("--without", metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated.")
 @repeated_option("--only", metavar="SECTION", help="Use only the broker and this section; may be repeated.")
+@click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users and mirrors.")
 def up(
     file: str | None,
+    *,
     once: bool,
     watch: bool,
     overrides: tuple[tuple[str, str], ...],
     without: tuple[str, ...],
     only: tuple[str, ...],
+    new_passwords: bool,
 ) -> int:
     """Run a broker, connectors, stream programs and more from one file, until Ctrl-C or SIGTERM.
 
@@ -59,6 +62,8 @@ def up(
     """
     if once and watch:
         raise CliError("--once and --watch exclude each other", code=Exit.USAGE)
+    if new_passwords:
+        overrides = (*overrides, ("up.new.passwords", "true"))
     named = Path(file or ".").absolute()
     named = named / DEFAULT_FILE if named.is_dir() else named
     path = named if file is not None or os.path.lexists(named) else None

@@ -51,7 +51,7 @@ def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> N
     """Grant a role to a principal, and print a confirmation."""
     check_own_name(connection.tenant, principal)
     with usage_errors(hint=GRANT_HINT):
-        grant_role(connection, principal, wanted)
+        grant_role(connection, principal, wanted, lambda text: message(f"warning: {text}"))
     message(f"granted {wanted['role']} to {principal}")
     if wanted["role"] == READER and "groups" not in wanted:
         message("to let this principal join a consumer group, grant the role with --group")

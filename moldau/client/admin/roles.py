@@ -6,10 +6,11 @@ This is true even if the caller is outside that tenant.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple
 
+from moldau.client.admin.acl_lockouts import lockout_warnings
 from moldau.client.admin.acls import acls, create_acls, delete_acls
 from moldau.client.admin.tenants import TenantsUnsupported, tenant_names
 from moldau.client.config import Connection
@@ -32,9 +33,17 @@ class GrantedRole(NamedTuple):
     missing: list[AclBinding]
 
 
-def grant_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
-    """Create a role's ACLs for a principal and return them. Raise ValueError for an invalid grant."""
+def grant_role(
+    connection: Connection, principal: str, grant: Mapping[str, Any], warn: Callable[[str], None] | None = None
+) -> list[AclBinding]:
+    """Create a role's ACLs for a principal and return them. Raise ValueError for an invalid grant.
+
+    `warn` is called if the ACLs may lock out other clients.
+    """
     wanted = roles.role_acls(principal, grant, _tenant_of(connection, principal))
+    if warn is not None:
+        for warning in lockout_warnings(connection, wanted):
+            warn(warning)
     create_acls(connection, wanted)
     return wanted
 

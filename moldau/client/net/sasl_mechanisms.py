@@ -50,4 +50,9 @@ def most_specific(rejections: Sequence[E]) -> E:
     A mechanism for which the user has no credentials only reports a wrong password. Another mechanism may report the
     real reason, such as a suspended tenant.
     """
-    return next((error for error in rejections if not _WRONG_PASSWORD.search(str(error))), rejections[0])
+    return next((error for error in rejections if not is_wrong_password(error)), rejections[0])
+
+
+def is_wrong_password(rejection: Exception) -> bool:
+    """Return whether a login failed because of its credentials. Kafka has one error code for all failed logins."""
+    return _WRONG_PASSWORD.search(str(rejection)) is not None

@@ -92,5 +92,7 @@ def scripted_platform(directory: Path) -> Iterator[ScriptedPlatform]:
         patch.setattr(PlatformSupervisor, "_sample", lambda *_: platform.graph)
         patch.setattr(resources, "topic_sizes", lambda _, topics: dict.fromkeys(topics, 0))
         patch.setattr(resources, "wait_for_transactions", lambda _, topics: note(f"wait for {' '.join(topics)}"))
-        patch.setattr(resources, "apply_resources", lambda _, __, links: note(" ".join(["apply", *sorted(links)])))
+        patch.setattr(
+            resources, "apply_resources", lambda _, __, links, **___: note(" ".join(["apply", *sorted(links)]))
+        )
         yield platform
