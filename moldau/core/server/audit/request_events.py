@@ -12,7 +12,7 @@ from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
 from moldau.core.server.audit.request_tenants import tenants_named
-from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
+from moldau.core.server.dispatch.api_registry import DispatchTable, Handler, decodes_like
 from moldau.core.server.dispatch.context import Denial, RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
 from moldau.core.server.metrics.counters import error_fields
@@ -74,6 +74,7 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
     """
     codes = _codes(api)
 
+    @decodes_like(handler)
     def watched(ctx: RequestContext, request: Any, version: int) -> Any:
         denials: list[Denial] = []
         ctx.denials = denials

@@ -151,6 +151,11 @@ def decodes_with(make_decoder: DecoderFactory) -> HandlerWrapper:
     return register
 
 
+def decodes_like(wrapped: Handler) -> HandlerWrapper:
+    """Give a wrapper the request decoder of the handler that it wraps, so that the handler keeps its fast path."""
+    return decodes_with(_DECODERS.get(wrapped, codec.decoder))
+
+
 def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, ApiSpec]:
     """Import all handler modules and return the APIs of this listener kind, by key."""
     import_all(handlers)

@@ -174,3 +174,8 @@ def test_logins_are_written_down_without_any_secret(tmp_path: Path) -> None:
         (None, "PLAIN", "failure"),
         ("User:bob", "SCRAM-SHA-256", "failure"),
     ]
+
+
+def test_followers_keep_their_fast_path(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path / "data", {**SETTINGS, "moldau.audit.dir": str(tmp_path / "audit")}) as broker:
+        assert broker.broker.handling.table.resolve(1, 17).decode.__module__ == "moldau.core.protocol.fetch_fast_path"
