@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin.acls import delete_acls
+from moldau.client.admin.acls import create_acls, delete_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.roles import grant_role, list_roles
 from moldau.client.config import Connection
@@ -22,7 +24,10 @@ from moldau.eventstore import Decider, Personal, Recorded, Snapshots, Store, Sub
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.security import roles
 from moldau.security.acl import CLUSTER_NAME, AclFilter, AclOperation, AclResourceType, Authorizer
-from moldau.streams import App, count
+from moldau.security.acl_text import parse
+from moldau.streams import App, StateMismatch, count
+from moldau.streams.editing.decision import OnEdit
+from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.connect_rig import ConnectRig
@@ -175,6 +180,10 @@ class View(msgspec.Struct):
     page: str
 
 
+class Visit(View):
+    city: str
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
 def test_the_writer_stream_and_reader_roles_suffice_for_a_pipeline(site: Site, tmp_path: Path, tenant: str) -> None:
@@ -250,3 +259,38 @@ def test_the_event_store_role_suffices_for_all_store_features(
     assert sorted(texts) == list("-bcde")
     assert {"shop-keys", "shop-parked", "shop-snapshots"} <= set(shop.admin().list_topics(timeout=60).topics)
     assert "uthoriz" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["declared", "routed"])
+def test_a_rebuild_names_the_grants_that_the_stream_role_lacks(
+    site: Site, tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def start(row: type, column: str) -> None:
+        app = App(name, settings={"state.dir": str(tmp_path)})
+        counts = app.table(pages, value=row).group_by(column).aggregate("n", n=count())
+        counts.to(output if name == "declared" else lambda *_: output)
+        StreamWorker(app.plan(), program, ShutdownFlag(), once=True, edits=EditPolicy(OnEdit.REBUILD)).run()
+
+    pages = f"pages.{name}"
+    output = f"counts.{name}"
+    admin = Admin(site.root)
+    admin.create_topic(output, 1, 1, {})
+    admin.create_topic(pages, 1, 1, {})
+    producer = site.root.producer({})
+    for _ in range(2):
+        producer.produce(pages, b'{"page": "home", "city": "Brno"}', b"k")
+    assert producer.flush(60) == 0
+    program = holder(site, "", name, role="stream-program", reads=pages, writes=output)
+    start(View, "page")
+    admin.delete_records({(pages, 0): 1})
+    admin.alter_topic(pages, {"cleanup.policy": "compact"}, [], validate_only=False)
+    for right in (f"describe-configs on topic {pages}", f"read on topic {output}"):
+        with monkeypatch.context() as patch:
+            patch.setattr("moldau.streams.runtime.worker._ONCE_TRIES", 1)
+            with pytest.raises(
+                (StateMismatch, KafkaException), match=rf"acl create allow User:\w+ {re.escape(right)}`"
+            ):
+                start(Visit, "city")
+        create_acls(site.root, parse(f"allow User:{name} {right}"))
+    start(Visit, "city")

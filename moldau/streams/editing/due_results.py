@@ -160,5 +160,6 @@ def _newest_result(topic: str, storage: ProgramStorage) -> int:
     It serves as an estimate if no task has committed its time progress, as for a new output or after an upgrade.
     """
     topics = storage.routed_topics() if topic == ANY_TOPIC else {topic}
+    storage.require_rights([name for name in topics if any(storage.extent(name).partitions)], ())
     chunks = (chunk for name in topics for chunk in storage.read(whole_topic(storage, name), transactional=True))
     return max((time for chunk in chunks for _, _, time, _ in final_results(chunk)), default=UNKNOWN)

@@ -29,7 +29,7 @@ from moldau.streams.editing.replay import Replay, ReplayResources, first_time
 from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.severity import Severity
-from moldau.streams.editing.storage import ProgramStorage
+from moldau.streams.editing.storage import ProgramStorage, compaction_hint
 from moldau.streams.editing.switch import Switch, filled_outputs
 from moldau.streams.engine.error_handling import BROKEN
 from moldau.streams.engine.frontiers import grouping_of
@@ -93,7 +93,7 @@ class Rebuild:
             yield (
                 f"retention has deleted records of the new table {topic}, so a join drops the results that need those "
                 "rows. Write the rows again, for example by sending the CDC connector a snapshot signal"
-            )
+            ) + compaction_hint(self._storage, topic)
         routed = self._storage.routed_topics() if ANY_TOPIC in self.scope.table_outputs else set()
         for topic in sorted(self.scope.table_outputs - {ANY_TOPIC} | routed):
             if self._has_lost_rows(topic):
@@ -101,7 +101,7 @@ class Rebuild:
                     f"retention has deleted records of {topic}, so the rebuild cannot write tombstones for their "
                     "keys. Outdated rows may stay in a sink, such as a SQL table. To avoid that, write to a new "
                     "topic with cleanup.policy=compact, rebuild, and copy that topic into an empty table"
-                )
+                ) + compaction_hint(self._storage, topic)
         for topic in sorted(self.scope.stream_outputs) if self._comparison.is_torn else ():
             yield (
                 f"the rebuild writes each result that it does not find in {topic}, so consumers may see repeats. "
@@ -125,7 +125,8 @@ class Rebuild:
         If this raises HistoryMissing, ProgramIsRunning or TaskFailed, the old state is unchanged.
         """
         storage, scope, manifest = self._storage, self.scope, self._comparison.saved
-        storage.require_rights(scope.outputs, scope.topics)
+        routed = storage.existing(storage.routed_topics()) if ANY_TOPIC in scope.table_outputs else set()
+        storage.require_rights(scope.outputs | routed, scope.topics)
         names = [step.label for step in scope.graph.stages if step in scope.replaced]
         names += [f"output {topic}" for topic in sorted(filled_outputs(self._comparison, scope))]
         logger.info("rebuilding %s", ", ".join(names))

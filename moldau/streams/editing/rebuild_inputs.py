@@ -20,7 +20,7 @@ from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.program_graph import clock_option, topic_read_by
 from moldau.streams.editing.replay_store import ReplayPosition
 from moldau.streams.editing.scope import RebuildScope
-from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress
+from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress, compaction_hint
 from moldau.streams.engine.engine import Partition
 
 Ranges = dict[Partition, range]
@@ -88,6 +88,8 @@ def find_history(
                 raise HistoryMissing(f"the offset of {topic}-{number} went back during the rebuild")
             if is_needed and first < min(held.start, stop) and (is_gapless or not storage.is_only_compacted(topic)):
                 reason = f"{topic}-{number} no longer holds the offsets {first} to {held.start - 1}"
+                if not is_gapless:
+                    reason += compaction_hint(storage, topic)
                 if is_table or (topic, number) in replayed:
                     raise HistoryMissing(reason)
                 history.expired[step, (topic, number)] = reason

@@ -87,8 +87,11 @@ class ProgramStorage(Protocol):
     def extent(self, topic: str) -> TopicExtent:
         """Return a topic's id and offset ranges. A topic that does not exist has no partitions."""
 
-    def is_only_compacted(self, topic: str) -> bool:
-        """Return whether a topic is compacted without retention, so that it keeps every key's latest record."""
+    def is_only_compacted(self, topic: str) -> bool | None:
+        """Return whether a topic is compacted without retention, so that it keeps every key's latest record.
+
+        Return None if the ACLs hide the topic's configs.
+        """
 
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
         """Yield the committed records at these offsets.
@@ -148,3 +151,12 @@ class ProgramStorage(Protocol):
 def whole_topic(storage: ProgramStorage, topic: str) -> dict[Partition, range]:
     """Return the range of offsets that each partition of a topic holds."""
     return {(topic, number): offsets for number, offsets in enumerate(storage.extent(topic).partitions)}
+
+
+def compaction_hint(storage: ProgramStorage, topic: str) -> str:
+    """Return advice for a user who may not see whether a topic is only compacted, and otherwise an empty text."""
+    if storage.is_only_compacted(topic) is not None:
+        return ""
+    return (
+        f" (if the topic is only compacted, run `moldau acl create allow User:NAME describe-configs on topic {topic}`)"
+    )

@@ -139,13 +139,13 @@ class ClusterStorage:
             starts, ends = reader.offsets(details.keys, EARLIEST), reader.offsets(details.keys, LATEST, with_open=True)
         return TopicExtent(details.id, [range(starts[place], ends[place]) for place in sorted(details.keys)])
 
-    def is_only_compacted(self, topic: str) -> bool:
+    def is_only_compacted(self, topic: str) -> bool | None:
         try:
             configs = self._cluster.topic_configs(topic)
         except KafkaException as error:
             if not is_authorization_error(error):
                 raise
-            return False
+            return None
         return any((config.name, config.value) == ("cleanup.policy", "compact") for config in configs)
 
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
