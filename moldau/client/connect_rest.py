@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -36,6 +37,14 @@ class ConnectRejected(MoldauError):
         self.status = status
 
 
+class TaskWait(StrEnum):
+    """What a running task waits for. A Moldau worker sends it as `moldau_wait` in the task's status."""
+
+    OUTAGE = "outage"  # its target or the schema registry is unavailable
+    SLOW_TARGET = "slow_target"
+    REMOTE_STORAGE = "remote_storage"
+
+
 @dataclass(frozen=True, slots=True)
 class TaskStatus:
     """The state of one connector task. `trace` says why the task failed or is waiting."""
@@ -44,6 +53,14 @@ class TaskStatus:
     state: str
     worker: str
     trace: str = ""
+    wait: str = ""  # a TaskWait
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether the task waits for an outage to end. Workers up to release 0.5 say that only in the trace."""
+        if self.wait:
+            return self.wait != TaskWait.SLOW_TARGET
+        return self.trace.startswith("waiting for ") and "more slowly than" not in self.trace
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +86,7 @@ class ConnectorStatus:
     @property
     def waiting(self) -> int:
         """The number of running tasks that wait for an outage to end. A slow target is not an outage."""
-        traces = (task.trace for task in self.tasks if task.state == "RUNNING")
-        return sum(trace.startswith("waiting for ") and "more slowly than" not in trace for trace in traces)
+        return sum(task.has_outage for task in self.tasks if task.state == "RUNNING")
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,7 +278,13 @@ def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStat
     """Build a ConnectorStatus from the worker's `status` and `info` documents."""
     connector = status["connector"]
     tasks = [
-        TaskStatus(int(task["id"]), task["state"], task.get("worker_id") or "", task.get("trace") or "")
+        TaskStatus(
+            int(task["id"]),
+            task["state"],
+            task.get("worker_id") or "",
+            task.get("trace") or "",
+            task.get("moldau_wait", ""),
+        )
         for task in status.get("tasks") or ()
     ]
     return ConnectorStatus(

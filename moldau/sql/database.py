@@ -67,6 +67,7 @@ class Database:
         on_warning: Callable[[str], None] = lambda _text: None,
         views_as_tables: bool = False,
         infer_view_types: bool = False,
+        feeds_dir: str = "",
     ) -> None:
         idle_links = IdleLinks()
         self.connection = connection = replace(connection, idle_links=idle_links)
@@ -75,7 +76,7 @@ class Database:
         self._on_warning = on_warning
         self._infer_view_types = infer_view_types
         mask_of = masks or (lambda _topic: None)
-        self._topics = TopicTables(self.connection, mask_of, is_strict=views_as_tables)
+        self._topics = TopicTables(self.connection, mask_of, is_strict=views_as_tables, feeds_dir=feeds_dir)
         by_name = Reading.TABLE if views_as_tables else Reading.NAME
         self._catalog = Catalog(self.connection, partial(self._topics.open, by_name))
         self._definitions: list[str] = []

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from moldau.client.config import Connection
 from moldau.client.views.declaration import ViewDeclaration
-from moldau.client.views.program_watch import ProgramWatch
+from moldau.client.views.feed_watch import FeedWatch
 from moldau.client.views.store import read_declarations
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
@@ -27,11 +27,18 @@ if TYPE_CHECKING:
 class TopicTables:
     """Opens the topics of one database. With `is_strict`, a record that does not fit its view fails the query."""
 
-    def __init__(self, connection: Connection, mask_of: Callable[[str], RecordMask | None], *, is_strict: bool) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        mask_of: Callable[[str], RecordMask | None],
+        *,
+        is_strict: bool,
+        feeds_dir: str = "",
+    ) -> None:
         self._connection = connection
         self._mask_of = mask_of
         self._is_strict = is_strict
-        self._programs = ProgramWatch(connection)
+        self._feeds = FeedWatch(connection, feeds_dir)
 
     def open(self, reading: Reading, run: QueryRun, topic: str) -> ScannedTable:
         """Return a topic's table. Warn if the topic belongs to a view that is not kept up to date."""
@@ -44,8 +51,9 @@ class TopicTables:
             run.warn(f"{topic} is no longer updated, because the view has a new topic: query {view.moved_to} instead")
         elif not view.program:
             run.warn(f"{topic} is no longer updated, because the view was removed or its program was reset")
-        elif problem := self._programs.problem(view.program):
-            run.warn(f"{topic} may be out of date, because its program {view.program!r} {problem}; see `moldau status`")
+        else:
+            for problem in self._feeds.problems(view):
+                run.warn(f"{topic} may be out of date, because {problem}; see `moldau status`")
         from moldau.sql.views.tables import view_table  # slow to import
 
         return view_table(run, view, mask, reading, self._cache, is_strict=self._is_strict)

@@ -45,6 +45,7 @@ class RunningPlatform:
     brokers: int = 0  # the number of brokers; `data_dirs` describes only the first one
     # The broker's settings for tiered storage.
     remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+    feeds_dir: str = ""  # where queries learn of failed parts
 
     @property
     def name(self) -> str:

@@ -15,6 +15,7 @@ from moldau.cli.common import platform_socket
 from moldau.cli.common.platform_defaults import LOGIN_PREFIXES
 from moldau.cli.common.platform_socket import DESCRIBE, STATUS, TIMEOUT_S, RunningPlatform
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, program_of
+from moldau.cli.platform.state_dir import FEEDS
 from moldau.cli.platform.status_report import status_report
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.cli.sql.files import program_id
@@ -103,6 +104,7 @@ class ControlServer:
             broker.metrics,
             broker.brokers,
             broker.remote_settings,
+            os.path.abspath(file.state / FEEDS),
         )
 
 

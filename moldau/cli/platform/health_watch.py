@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
+from dataclasses import replace
 
 from moldau.cli.platform.health_export import HealthExporter, pause_s
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
-from moldau.cli.platform.state_dir import STATUS
+from moldau.cli.platform.state_dir import FEEDS, STATUS
 from moldau.cli.platform.supervisor import SERVERS, PlatformSupervisor
 from moldau.client.config import split_address
+from moldau.client.pipeline.failed_feeds import write_failed_feeds
 from moldau.client.pipeline.health_file import write_health
 from moldau.client.pipeline.model import NodeKind, NodeState, PartProgress, PipelineError, PipelineGraph, PipelineNode
 
@@ -27,6 +29,7 @@ async def watch_health(supervisor: PlatformSupervisor, exporter: HealthExporter)
             graph = await observe(supervisor)
             exporter.update(graph)
             await asyncio.to_thread(write_health, graph, str(supervisor.state.path / STATUS))
+            await asyncio.to_thread(write_failed_feeds, graph, str(supervisor.state.path / FEEDS))
         except Exception as error:  # noqa: BLE001 - a fault of the observer must not stop the platform
             supervisor.note(f"warning: the health of the parts is not known: {error!r}")
         await asyncio.sleep(pause_s(supervisor.platform.file.config.health_timeout_ms, time.monotonic() - began_s))
@@ -36,7 +39,26 @@ async def observe(supervisor: PlatformSupervisor) -> PipelineGraph:
     """Probe the platform's servers and services, and return a new pipeline graph that includes their state."""
     probes = (_service_node(part, supervisor.is_cluster_down) for part in supervisor.of_kind(*SERVERS))
     supervisor.services = await asyncio.gather(*probes)
-    return await supervisor.sample()
+    graph = await supervisor.sample()
+    # A part that has not started cannot report its own errors.
+    causes = {
+        node.id: (PipelineError(cause),)
+        for part in supervisor.parts.values()
+        if (node := supervisor.node_of(part, graph)) and (cause := _start_problem(part, supervisor))
+    }
+    nodes = (replace(node, errors=node.errors + causes[node.id]) if node.id in causes else node for node in graph.nodes)
+    return replace(graph, nodes=tuple(nodes))
+
+
+def _start_problem(part: SupervisedPart, supervisor: PlatformSupervisor) -> str:
+    """Return what is known about a part that has not started yet, or "" for any other part."""
+    if part.state is PartState.WAITING:
+        earlier = [name for name, other in supervisor.parts.items() if other.state is PartState.STARTING]
+        return f"it starts after {', '.join(earlier)}" if earlier else ""
+    if part.state is not PartState.STARTING:
+        return ""
+    line = part.process.last_line
+    return "; ".join(filter(None, [part.error, line and f"its last output: {line}"]))
 
 
 async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> PipelineNode:

@@ -6,14 +6,14 @@ import asyncio
 import signal
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.readiness import notify_ready, service_manager
 from moldau.cli.platform.control_server import ControlServer
-from moldau.cli.platform.health_export import HealthExporter
+from moldau.cli.platform.health_export import HealthExporter, pause_s
 from moldau.cli.platform.health_watch import watch_health
 from moldau.cli.platform.log_output import LogOutput
 from moldau.cli.platform.once import run_once
@@ -117,7 +117,7 @@ class PlatformRun:
         listener = "" if self._once else supervisor.platform.file.config.metrics_listener
         with self._health.serving(listener, "up.metrics.listener") if listener else nullcontext():
             jobs = [self._run_parts(watcher), self._control.keep_listening()]
-            await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
+            await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready(), self._watch_health()])
 
     async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
         """Start the platform's processes, and monitor them until cancelled.
@@ -132,8 +132,19 @@ class PlatformRun:
         jobs = [watcher.run()] if watcher else []
         if self._once:
             self._output.announce("processing the available records")
-        jobs.append(run_once(supervisor) if self._once else watch_health(supervisor, self._health))
+            jobs.append(run_once(supervisor))
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
+
+    async def _watch_health(self) -> None:
+        await self._wait_for_parts()
+        await watch_health(self._supervisor, self._health)
+
+    async def _wait_for_parts(self) -> None:
+        """Wait for the cluster, and briefly for the other parts. A part that cannot start must not hide the rest."""
+        await self._supervisor.has_cluster.wait()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(pause_s(self._supervisor.platform.file.config.health_timeout_ms, 0.0)):
+                await self._is_up.wait()
 
     async def _announce_ready(self) -> None:
         """Wait for the platform's parts to start, then print `ready` and the addresses.
@@ -174,7 +185,7 @@ class PlatformRun:
 
     async def _sample(self) -> None:
         """Keep the pipeline graph of the terminal view up to date. With --once, do nothing."""
-        await self._is_up.wait()
+        await self._wait_for_parts()
         while not self._once:
             self._graph = await self._supervisor.sample()
             await asyncio.sleep(_SAMPLE_S)

@@ -26,6 +26,7 @@ from moldau.cli.common.errors import CliError
 from moldau.client.admin.propagation import retry_while
 
 STATUS = "status"
+FEEDS = f"{STATUS}/feeds"
 
 _LOCK_WAIT_S = 3.0  # how long to wait for the lock, which the children of a killed `up` may still hold
 _HINT = 'to use another directory, set state = "DIRECTORY" at the top of the platform file'

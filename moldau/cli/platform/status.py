@@ -41,7 +41,7 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
     last error of each part follows the table. A lag with ≤ is an upper bound, as during an open transaction.
 
     A part is blocked if it has unprocessed input but makes no progress. It is degraded while it rejects or repeats
-    records. The cluster's other consumer and share groups are listed after the parts.
+    records. The cluster's mirrors count as parts. Its other consumer and share groups are listed after the parts.
 
     Exits with 0 if all parts run, 6 if a part is starting or has failed, and 5 if the platform is not running.
 

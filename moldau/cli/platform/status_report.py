@@ -14,7 +14,7 @@ from moldau.cli.platform.health_watch import observe
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode, utc_text
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode, Unread, utc_text
 
 # Paused and stopped count as healthy, because a connector enters these states only on request.
 _HEALTHY = (NodeState.RUNNING, NodeState.PAUSED, NodeState.STOPPED, PartState.FINISHED)
@@ -40,6 +40,7 @@ class PartSummary:
     health: str | None = None
     health_since: str | None = None
     health_reason: str | None = None
+    health_code: str | None = None
     guarantee: str | None = None
     guarantee_reasons: tuple[str, ...] = ()
 
@@ -47,7 +48,7 @@ class PartSummary:
 async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
     """Return the JSON output of `moldau status`."""
     is_live = supervisor.is_live
-    graph = await observe(supervisor) if is_live else PipelineGraph()
+    graph = await observe(supervisor) if supervisor.is_observable else PipelineGraph()
     others = {node.id: node for node in graph.nodes if node.health}
     rows: list[PartSummary] = []
     for part in list(supervisor.parts.values()):
@@ -56,7 +57,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
             others.pop(node.id, None)
             takes_state = row.state == PartState.RUNNING and part.spec.kind not in _PROCESS_STATE_ONLY
             row = replace(_with_node(row, node), state=node.state if takes_state else row.state)
-        if is_live and supervisor.is_cluster_down and (part.spec.kind, row.state) == (PartKind.BROKER, "running"):
+        if Unread.CLUSTER in graph.unread and (part.spec.kind, row.state) == (PartKind.BROKER, "running"):
             row = replace(row, state=NodeState.UNREACHABLE)
         rows.append(row)
         if part.spec.kind is PartKind.CONNECT:
@@ -64,9 +65,13 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
                 if node.kind in (NodeKind.SOURCE, NodeKind.SINK):
                     others.pop(node.id, None)
                     rows.append(_with_node(PartSummary(f"connectors.{node.name}", node.state), node))
-            if is_live and part.state is PartState.RUNNING and not graph.problems:
+            if is_live and part.state is PartState.RUNNING and Unread.CONNECT not in graph.unread:
                 declared = {f"connectors.{name}" for name in (*part.checked.sources, *part.checked.sinks)}
                 rows += [PartSummary(name, "deleted") for name in sorted(declared - {row.part for row in rows})]
+    for node in graph.nodes:
+        if node.kind is NodeKind.MIRROR:
+            others.pop(node.id, None)
+            rows.append(_with_node(PartSummary(f"mirrors.{node.name}", node.state, node.detail), node))
     groups = [_with_node(PartSummary(f"groups.{node.group}", node.state), node) for node in others.values()]
     problems = list(graph.problems)
     if supervisor.rejected_change:
@@ -79,6 +84,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
         "parts": [asdict(row) for row in rows],
         "groups": [asdict(row) for row in groups],
         "problems": problems,
+        "unread": sorted(graph.unread),
     }
 
 
@@ -95,7 +101,9 @@ def _with_node(row: PartSummary, node: PipelineNode) -> PartSummary:
     """Return a status row with the health, errors, record count and lag of its pipeline node added."""
     if health := node.health:
         since = utc_text(health.since_ms)
-        row = replace(row, health=health.state, health_since=since, health_reason=health.reason or None)
+        row = replace(
+            row, health=health.state, health_since=since, health_reason=health.reason or None, health_code=health.code
+        )
     if node.guarantee:
         row = replace(row, guarantee=node.guarantee, guarantee_reasons=node.guarantee_reasons)
     if node.errors:

@@ -37,7 +37,7 @@ from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
 from moldau.cli.platform.wiring import WiredPlatform
-from moldau.client.pipeline.model import CLUSTER_UNREADABLE, NodeKind, PipelineGraph, PipelineNode, node_id
+from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode, Unread, node_id
 
 if TYPE_CHECKING:
     from moldau.client.pipeline.monitor import PipelineMonitor
@@ -104,6 +104,7 @@ class PlatformSupervisor:
         self.rejected_change = ""  # why --watch has not applied the last edit
         self.services: Sequence[PipelineNode] = ()  # the latest probe results for the parts in `SERVERS`
         self.is_cluster_down = False  # whether the last call of `sample` failed to read the cluster
+        self.has_cluster = asyncio.Event()  # set once the broker runs and the declared users exist
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False
@@ -114,8 +115,13 @@ class PlatformSupervisor:
     @property
     def is_live(self) -> bool:
         """Whether all parts have been started and are meant to keep running."""
+        return self._has_started and self.is_observable
+
+    @property
+    def is_observable(self) -> bool:
+        """Whether the health of the parts can be measured. Some of them may still be starting."""
         is_once = any(spec.once for spec in self.platform.specs.values())
-        return self._has_started and not self._is_stopping and not is_once
+        return self.has_cluster.is_set() and not self._is_stopping and not is_once
 
     def note(self, text: str) -> None:
         """Log and display a message of `up` itself."""
@@ -167,6 +173,7 @@ class PlatformSupervisor:
                     raise CliError(f"{part.spec.name} did not start: {part.error}", hint=f"its output is in {log}")
             if PartKind.BROKER in kinds:
                 await self._try_resources()
+                self.has_cluster.set()
         self._has_started = True
         self.state.write_addresses(self.platform.addresses())
 
@@ -207,7 +214,7 @@ class PlatformSupervisor:
         """Return a new pipeline graph with the state and lag of the parts, without blocking the event loop."""
         groups = {part.checked.group: part.spec.url for part in self.of_kind(PartKind.SUBSCRIPTIONS)}
         graph = await asyncio.get_running_loop().run_in_executor(self._sampling, self._sample, self.platform, groups)
-        self.is_cluster_down = any(problem.startswith(CLUSTER_UNREADABLE) for problem in graph.problems)
+        self.is_cluster_down = Unread.CLUSTER in graph.unread
         return graph
 
     def node_of(self, part: SupervisedPart, graph: PipelineGraph) -> PipelineNode | None:

@@ -108,6 +108,11 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
             # more recent.
             is_quiet_server = own_node is not None and own_node.kind is NodeKind.SERVICE and not own_node.problem
             yield _part_row(part, None if is_quiet_server else own_node)
+    for node in graph.nodes:
+        if node.kind is NodeKind.MIRROR:
+            yield StatusRow(
+                f"mirrors.{node.name}", node.shown_state, node, address=node.detail, error=_latest_error(node)
+            )
     yield from _topic_rows(graph, nodes, own_ids)
 
 

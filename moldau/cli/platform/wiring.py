@@ -17,9 +17,10 @@ from msgspec.structs import replace
 from moldau.cli.platform.parts.messages import FRONT_ENDS, PartKind, PartSpec, split_list
 from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
-from moldau.cli.platform.state_dir import STATUS
+from moldau.cli.platform.state_dir import FEEDS, STATUS
 from moldau.client.config import Connection, follow_settings_file, from_java
 from moldau.client.net.tls_files import inline_pem_files
+from moldau.client.pipeline.failed_feeds import FEEDS_DIR
 from moldau.core.base.errors import ConfigError
 
 _BROKERS_RESERVED_MAX = 100
@@ -89,6 +90,7 @@ class _Wiring:
         specs = {section.name: self._spec(section) for section in sections}
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
+        shared[FEEDS_DIR] = os.path.abspath(self._file.state / FEEDS)
         worker = os.environ.get("MOLDAU_CONNECT") or (specs[PartKind.CONNECT].url if PartKind.CONNECT in specs else "")
         for name, spec in specs.items():
             if spec.kind is not PartKind.BROKER:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 @part_option("subscription", "a subscription")
 @connection_options
 def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -> None:
-    """Watch a cluster's groups, connectors and programs, and serve their health as /metrics.
+    """Watch a cluster's groups, mirrors, connectors and programs, and serve their health as /metrics.
 
     It logs each part that becomes blocked or degraded, or recovers. Give it the URL of every worker and program,
     because consumer groups alone reveal no errors, and sources and projections have no group. The metrics need no
@@ -35,6 +35,7 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
     """
     from moldau.cli.common.readiness import notify_ready
     from moldau.cli.platform.health_export import HealthExporter, pause_s
+    from moldau.client.pipeline.failed_feeds import write_failed_feeds
     from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
     from moldau.client.pipeline.monitor import PipelineMonitor
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
@@ -59,5 +60,6 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
             own_node = PipelineNode(NodeKind.SERVICE, "monitor", errors=causes, is_waiting=bool(problems))
             graph = pipeline.sample([own_node])
             exporter.update(graph)
+            write_failed_feeds(graph)
             problems = graph.problems
             stopping.wait(pause_s(timeout_ms, time.monotonic() - began_s))

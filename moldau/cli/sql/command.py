@@ -18,6 +18,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.platform_defaults import platform_at, platform_use
+from moldau.cli.common.platform_socket import RunningPlatform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.rest_options import profile_for
 from moldau.cli.common.signals import interrupted_by_signals
@@ -184,9 +185,16 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
 
             registry = stack.enter_context(closing(client_of(registry_login(url))))
         addresses = _programs(programs, connection)
+        platform = _platform(connection)
         connection = replace(connection, settings=client)
         yield stack.enter_context(
-            Database(connection, registry, programs=addresses, infer_view_types=options["infer_view_types"])
+            Database(
+                connection,
+                registry,
+                programs=addresses,
+                infer_view_types=options["infer_view_types"],
+                feeds_dir=platform.feeds_dir if platform else "",
+            )
         )
 
 
@@ -204,5 +212,9 @@ def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:
 
 
 def _platform_addresses(connection: Connection) -> Mapping[str, str]:
-    platform = platform_use().platform or platform_at(connection.bootstrap)
+    platform = _platform(connection)
     return {} if platform is None else platform.addresses
+
+
+def _platform(connection: Connection) -> RunningPlatform | None:
+    return platform_use().platform or platform_at(connection.bootstrap)

@@ -9,14 +9,17 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from moldau.client.admin.metadata import ClusterState
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S
 from moldau.client.errors import NotFound, UnsupportedApi
 from moldau.client.mirrors.mirror_admin import mirror_names, mirror_settings, mirror_status
 from moldau.client.mirrors.status import status_document
+from moldau.client.model import is_authorized
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, MoldauError, some_of
 from moldau.core.protocol.mirrors import mirror_config
+from moldau.security.acl import AclOperation
 
 
 class UnhealthyMirror(NamedTuple):
@@ -25,6 +28,11 @@ class UnhealthyMirror(NamedTuple):
     name: str
     problem: str
     next_step: str
+
+
+def may_see_mirrors(state: ClusterState, *, in_tenant: bool) -> bool:
+    """Return whether the user may read the status of mirrors. A denied request would appear in the audit log."""
+    return not in_tenant and is_authorized(state.operations, AclOperation.DESCRIBE_CONFIGS)
 
 
 def visible_mirrors(brokers: BrokerPool) -> list[str]:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
@@ -23,10 +23,13 @@ from moldau.client.pipeline.discovery import (
     DiscoveredProgram,
     discover_programs,
     internal_topics,
+    reads_only_copies,
     topics_of,
 )
+from moldau.client.pipeline.mirror_nodes import mirror_node
 from moldau.client.pipeline.model import (
     SHARE_GROUP,
+    HealthCode,
     NodeKind,
     NodeState,
     PartProgress,
@@ -34,6 +37,7 @@ from moldau.client.pipeline.model import (
     PipelineError,
     PipelineGraph,
     PipelineNode,
+    Unread,
     WaitingInput,
     node_id,
 )
@@ -56,6 +60,7 @@ from moldau.client.pipeline.reports import (
     weakest_consistency,
 )
 from moldau.core.base.quantities import count_text
+from moldau.core.protocol.mirrors import PROMOTED
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 RateOf = Callable[[Hashable, int | None], float | None]
@@ -90,6 +95,9 @@ class PipelineSample:
     subscriptions: Sequence[PartStatus[SubscriptionReport]] = ()
     services: Sequence[PipelineNode] = ()
     in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # by share group name
+    mirrors: Sequence[Mapping[str, Any]] = ()  # the status documents, if the user may see mirrors
+    mirrored: Set[str] = frozenset()  # it has at least the mirrored inputs of absent programs and sinks
+    unread: Set[Unread] = frozenset()  # the codes of `problems`
 
 
 def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
@@ -133,8 +141,11 @@ class _GraphBuilder:
         """Build the graph. Processes that report their own status come first, then other groups, then topics."""
         sample = self._sample
         problems = list(sample.problems)
+        unread = set(sample.unread)
         if sample.connect is not None:
-            problems += filter(None, [sample.connect.problem])
+            if sample.connect.problem:
+                problems.append(sample.connect.problem)
+                unread.add(Unread.CONNECT)
             for connector in sample.connect.connectors:
                 self._connector(connector, sample.connect)
         discovered = discover_programs(sample.groups, self._topics)
@@ -146,14 +157,17 @@ class _GraphBuilder:
             self._subscription(name, subscriptions)
         for service in sample.services:
             self._service(service)
-        for kind, parts in (("program", sample.programs), ("projection", sample.projections)):
-            problems += [f"{kind} {part.name}: {part.problem}" for part in parts if part.problem]
+        for kind, parts in ((Unread.PROGRAM, sample.programs), (Unread.PROJECTION, sample.projections)):
+            if failures := [f"{kind} {part.name}: {part.problem}" for part in parts if part.problem]:
+                problems += failures
+                unread.add(kind)
+        self._mirrors()
         self._other_groups(discovered)
         self._topic_nodes()
         order = {kind: index for index, kind in enumerate(NodeKind)}
         counted = (replace(node, dead_letters=self._dead_letter_counts[node.id]) for node in self._nodes)
         nodes = sorted(counted, key=lambda node: (order[node.kind], node.name))
-        return PipelineGraph(tuple(nodes), tuple(self._edges), tuple(problems))
+        return PipelineGraph(tuple(nodes), tuple(self._edges), tuple(problems), frozenset(unread))
 
     # Nodes for processes that report their own status.
 
@@ -286,11 +300,25 @@ class _GraphBuilder:
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
         if node.group and not (group and (group.members or group.committed)):
-            absent = WaitingInput("group", f"its group {node.group} has no members", reader="group")
+            absent = WaitingInput(
+                "group", f"its group {node.group} has no members", reader="group", code=HealthCode.NO_MEMBERS
+            )
             node = replace(node, progress=replace(node.progress, inputs=(*node.progress.inputs, absent)))
         self._nodes.append(node)
 
     # Nodes that are derived from the cluster's groups and topics.
+
+    def _mirrors(self) -> None:
+        """Add a node for each mirror that is not promoted, with edges to its topics except the internal ones."""
+        for document in self._sample.mirrors:
+            if document["state"] == PROMOTED:
+                continue
+            node = mirror_node(document)
+            internal = internal_topics(self._topics.values(), self._sample.groups)
+            for row in document["topics"]:
+                if row["topic"] in self._topics and row["topic"] not in internal:
+                    self._writes(node, row["topic"], None)
+            self._nodes.append(replace(node, errors=_recent(node.errors)))
 
     def _other_groups(self, discovered: Mapping[str, DiscoveredProgram]) -> None:
         """Add nodes for the groups that do not belong to an existing node. Housekeeping groups are skipped."""
@@ -315,6 +343,8 @@ class _GraphBuilder:
                 node = replace(node, kind=NodeKind.SINK, name=name.removeprefix(SINK_GROUP_PREFIX))
             if node.id in taken:  # a configured program has the same name as this group
                 node = replace(node, kind=NodeKind.GROUP)
+            if reads_only_copies(group, self._sample.mirrored):
+                node = replace(node, progress=PartProgress(reads_only_copies=True))
             self._nodes.append(self._group_reads(node, group))
 
     def _dead_letters(self, node: PipelineNode, group: GroupDescription) -> None:
@@ -359,7 +389,9 @@ class _GraphBuilder:
                 rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
             state = NodeState.RUNNING if has_leaders else NodeState.FAILED
             detail = count_text(count, "partition")
-            self._nodes.append(PipelineNode(NodeKind.TOPIC, name, state, rate, records=records, detail=detail))
+            self._nodes.append(
+                PipelineNode(NodeKind.TOPIC, name, state, rate, records=records, detail=detail, topic_id=topic.id)
+            )
 
     # Edges.
 

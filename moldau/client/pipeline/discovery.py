@@ -96,6 +96,12 @@ def topics_of(group: GroupDescription) -> list[str]:
     return sorted({topic for topic, _ in group.partitions})
 
 
+def reads_only_copies(group: GroupDescription, mirrored: Collection[str]) -> bool:
+    """Return whether a group looks like a mirror's copy: it has no members, and all its topics are `mirrored`."""
+    topics = topics_of(group)
+    return not group.members and bool(topics) and all(topic in mirrored for topic in topics)
+
+
 def _library(group: GroupDescription) -> str:
     """Return the name of the stream library used by a group's members, or an empty string."""
     if group.kind == STREAMS or group.assignor == "stream":

@@ -14,6 +14,7 @@ from moldau.client.pipeline.model import (
     HEALTH_TIMEOUT_MS,
     NO_OFFSET,
     Health,
+    HealthCode,
     NodeKind,
     NodeState,
     PartHealth,
@@ -22,7 +23,12 @@ from moldau.client.pipeline.model import (
     WaitingInput,
 )
 
-_IDLE_STATES = {NodeState.EMPTY: "has no members", NodeState.PAUSED: "is paused", NodeState.STOPPED: "is stopped"}
+_IDLE_STATES = {
+    NodeState.EMPTY: ("has no members", HealthCode.NO_MEMBERS),
+    NodeState.PAUSED: ("is paused", HealthCode.PAUSED),
+    NodeState.STOPPED: ("is stopped", HealthCode.STOPPED),
+}
+_UNKNOWN_STATES = {NodeState.STARTING: HealthCode.STARTING, NodeState.UNREACHABLE: HealthCode.NO_RESPONSE}
 
 
 class _Wait(NamedTuple):
@@ -82,8 +88,13 @@ class HealthTracker:
                 history.rejection = counter[0], now_ms
         history.counters.update(counters)
         history.has_run |= node.state is NodeState.RUNNING
-        history.waits = self._advance(history.waits, _waiting_inputs(node), now_ms)
-        health = self._judge(node, history, now_ms)
+        if node.progress.reads_only_copies and not history.has_run:
+            history.waits = {}
+            reason = "it reads mirrored topics, and does not run at this site"
+            health = PartHealth(Health.IDLE, now_ms, reason, HealthCode.RUNS_AT_SOURCE)
+        else:
+            history.waits = self._advance(history.waits, _waiting_inputs(node), now_ms)
+            health = self._judge(node, history, now_ms)
         if history.health is not None and history.health.state is health.state:
             health = replace(health, since_ms=history.health.since_ms)
         history.health, history.seen_ms = health, now_ms
@@ -120,33 +131,40 @@ class HealthTracker:
         if overdue := [wait for wait in history.waits.values() if now_ms - wait.since_ms >= limit_ms]:
             oldest = min(overdue, key=lambda wait: wait.since_ms)
             rebalance = "; its group is rebalancing" if node.state is NodeState.REBALANCING else ""
-            return PartHealth(Health.BLOCKED, oldest.since_ms, oldest.waiting.description + rebalance)
+            return PartHealth(
+                Health.BLOCKED, oldest.since_ms, oldest.waiting.description + rebalance, oldest.waiting.code
+            )
         if node.state in _IDLE_STATES:
             backlog = f", with a lag of {node.lag}" if node.lag else ""
-            return PartHealth(Health.IDLE, now_ms, f"it {_IDLE_STATES[node.state]}{backlog}")
-        if reason := self._degradation(node, history, now_ms):
-            return PartHealth(Health.DEGRADED, now_ms, reason)
+            phrase, code = _IDLE_STATES[node.state]
+            return PartHealth(Health.IDLE, now_ms, f"it {phrase}{backlog}", code)
+        if degradation := self._degradation(node, history, now_ms):
+            return PartHealth(Health.DEGRADED, now_ms, *degradation)
         if progress.missing_topics:
-            return PartHealth(Health.IDLE, now_ms, f"its topic {progress.missing_topics[0]} does not exist")
-        if node.state in (NodeState.STARTING, NodeState.UNREACHABLE):
-            return PartHealth(Health.UNKNOWN, now_ms, f"it is {node.state}")
-        remark = f"unread dead letters: {node.dead_letters}" if node.dead_letters else ""
-        return PartHealth(Health.UNKNOWN if progress.unmeasured else Health.OK, now_ms, progress.unmeasured or remark)
+            reason = f"its topic {progress.missing_topics[0]} does not exist"
+            return PartHealth(Health.IDLE, now_ms, reason, HealthCode.MISSING_TOPIC)
+        if node.state in _UNKNOWN_STATES:
+            return PartHealth(Health.UNKNOWN, now_ms, f"it is {node.state}", _UNKNOWN_STATES[node.state])
+        if progress.unmeasured:
+            return PartHealth(Health.UNKNOWN, now_ms, progress.unmeasured, HealthCode.UNMEASURED)
+        if node.dead_letters:
+            return PartHealth(Health.OK, now_ms, f"unread dead letters: {node.dead_letters}", HealthCode.DEAD_LETTERS)
+        return PartHealth(Health.OK, now_ms)
 
-    def _degradation(self, node: PipelineNode, history: _History, now_ms: int) -> str:
-        """Return why a node is degraded, or an empty string if it is not."""
+    def _degradation(self, node: PipelineNode, history: _History, now_ms: int) -> tuple[str, HealthCode] | None:
+        """Return why a node is degraded, as a text and a code, or None if it is not."""
         recent_ms = now_ms - self._timeout_ms
         if node.state is NodeState.FAILED:
-            return "it has failed"
+            return "it has failed", HealthCode.FAILED
         if node.progress.set_aside:
-            return node.progress.set_aside
+            return node.progress.set_aside, HealthCode.INCOMPLETE
         if history.rejection is not None and history.rejection[1] > recent_ms:
-            return history.rejection[0]
+            return history.rejection[0], HealthCode.SETBACKS
         if node.state is NodeState.STARTING and not history.has_run:
-            return ""  # errors are normal at the first start, while input topics are still being created
+            return None  # errors are normal at the first start, while input topics are still being created
         if node.is_waiting or any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
-            return "it reports errors"
-        return ""
+            return "it reports errors", HealthCode.ERRORS
+        return None
 
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
@@ -160,7 +178,8 @@ def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
     if node.state in _IDLE_STATES and (node.state is not NodeState.EMPTY or node.kind is NodeKind.GROUP):
         return []
     inputs = list(node.progress.inputs)
-    if node.state in DOWN_STATES or (node.state is NodeState.STARTING and node.lag is None):
-        reason = "it does not respond" if node.state is NodeState.UNREACHABLE else "it is not running"
-        inputs.append(WaitingInput("process", reason, reader="process"))
+    if node.state is NodeState.UNREACHABLE:
+        inputs.append(WaitingInput("process", "it does not respond", reader="process", code=HealthCode.NO_RESPONSE))
+    elif node.state is NodeState.FAILED or (node.state is NodeState.STARTING and node.lag is None):
+        inputs.append(WaitingInput("process", "it is not running", reader="process", code=HealthCode.NOT_RUNNING))
     return inputs

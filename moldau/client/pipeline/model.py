@@ -10,7 +10,6 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import NamedTuple
 
-CLUSTER_UNREADABLE = "the cluster cannot be read"  # the prefix of one of a graph's `problems`
 SHARE_GROUP = "share group"  # the prefix of the `detail` of a share group's node
 NO_OFFSET = -1
 HEALTH_TIMEOUT_MS = 120_000  # twice Kafka Connect's commit interval, which is unusually long
@@ -24,6 +23,7 @@ class NodeKind(StrEnum):
     SINK = "sink"  # a sink connector with its group
     GROUP = "group"  # any other consumer or share group, including an event subscription's group
     SERVICE = "service"  # a server or a user's service under `moldau up`
+    MIRROR = "mirror"  # it copies topics from another cluster
 
 
 class NodeState(StrEnum):
@@ -54,6 +54,37 @@ class Health(StrEnum):
     BLOCKED = "blocked"  # the node has unread input but makes no progress
 
 
+class HealthCode(StrEnum):
+    """The reason for a node's health. Unlike the reason's text, a code stays the same in later releases."""
+
+    NO_PROGRESS = "no_progress"
+    NO_RESPONSE = "no_response"
+    NOT_RUNNING = "not_running"
+    NO_MEMBERS = "no_members"
+    PAUSED = "paused"
+    STOPPED = "stopped"
+    RUNS_AT_SOURCE = "runs_at_source"
+    MISSING_TOPIC = "missing_topic"
+    FAILED = "failed"
+    INCOMPLETE = "incomplete"  # some input is parked, unreadable or not copied
+    SETBACKS = "setbacks"  # recent rejections, redeliveries or restarts
+    ERRORS = "errors"
+    STARTING = "starting"
+    UNMEASURED = "unmeasured"
+    DEAD_LETTERS = "dead_letters"
+
+
+class Unread(StrEnum):
+    """What a sample could not read."""
+
+    CLUSTER = "cluster"
+    GROUPS = "groups"
+    MIRRORS = "mirrors"
+    CONNECT = "connect"
+    PROGRAM = "program"
+    PROJECTION = "projection"
+
+
 @dataclass(frozen=True, slots=True)
 class PartHealth:
     """The health of a pipeline node. `since_ms` is wall-clock time. `reason` never quotes a record."""
@@ -61,6 +92,7 @@ class PartHealth:
     state: Health
     since_ms: int
     reason: str = ""
+    code: HealthCode | None = None
 
     @property
     def is_problem(self) -> bool:
@@ -87,6 +119,7 @@ class WaitingInput(NamedTuple):
     end: int = 0
     work: int = 0
     reader: str = ""
+    code: HealthCode = HealthCode.NO_PROGRESS
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +137,8 @@ class PartProgress:
     """The node's input topics, if none of them exists."""
     hold_ms: int = 0
     """How long the node is configured to collect records before it commits them."""
+    reads_only_copies: bool = False
+    """Whether the node is known only from a group without members, and a mirror copies all its topics."""
 
 
 def node_id(kind: NodeKind, name: str) -> str:
@@ -168,6 +203,8 @@ class PipelineNode:
     guarantee: str = ""
     """Which states a program's updating views can show."""
     guarantee_reasons: tuple[str, ...] = ()
+    topic_id: str = field(default="", compare=False)
+    """The id of an existing topic."""
 
     @property
     def shown_state(self) -> str:
@@ -204,6 +241,8 @@ class PipelineGraph:
     """Both ends of each edge are in ``nodes``."""
     problems: tuple[str, ...] = ()
     """One sentence for each thing that could not be read. If there are any, the graph may be incomplete."""
+    unread: frozenset[Unread] = frozenset()
+    """The codes of the ``problems``."""
 
     def node(self, kind: NodeKind, name: str) -> PipelineNode | None:
         return next((node for node in self.nodes if node.kind is kind and node.name == name), None)

@@ -11,27 +11,31 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.consumer.record_counts import RecordMeter
+from moldau.client.diagnostics.mirror_health import may_see_mirrors, mirror_documents
 from moldau.client.groups.group_admin import all_groups
+from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.builder import PipelineSample, build_graph, metered_offsets, read_offsets
+from moldau.client.pipeline.discovery import discover_programs, topics_of
 from moldau.client.pipeline.health import HealthTracker
 from moldau.client.pipeline.model import (
-    CLUSTER_UNREADABLE,
     HEALTH_TIMEOUT_MS,
     NodeKind,
     NodeState,
     PipelineGraph,
     PipelineNode,
+    Unread,
 )
 from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller, R
 from moldau.client.pipeline.rates import RateTracker
 from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
 from moldau.client.pipeline.reports import ProgramReport, ProjectionReport, SubscriptionReport
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import KafkaError, MoldauError
 
 TIMEOUT_S = 2.0  # the timeout of each request
 _THREADS_MAX = 16
@@ -43,11 +47,19 @@ def empty_sample() -> PipelineSample:
     return PipelineSample(ClusterState("", -1, (), ()))
 
 
+def _inputs_of_absent_parts(sample: PipelineSample) -> set[str]:
+    """Return the topics of the programs and sinks whose groups have no members."""
+    programs = discover_programs(sample.groups, (topic.name for topic in sample.cluster.topics))
+    groups = (group for name, group in sample.groups.items() if name in programs or name.startswith(SINK_GROUP_PREFIX))
+    return {topic for group in groups if not group.members for topic in topics_of(group)}
+
+
 class PipelineMonitor:
     """Samples a pipeline with one user's login, and tracks rates and health between samples. It is not thread-safe.
 
     `programs`, `projections` and `subscriptions` map node names to URLs. An invalid URL raises ConfigError.
-    `status_dir` is the directory in which failed processes leave their last reports.
+    `status_dir` is the directory in which failed processes leave their last reports. `in_tenant` says that
+    the login belongs to a tenant, even if its name does not show that.
 
     `sample` calls `with_parts`, `with_cluster` and `graph` in turn. A caller that runs these steps with its own
     `BrokerPool` need not call `close`.
@@ -63,6 +75,7 @@ class PipelineMonitor:
         *,
         health_timeout_ms: int = HEALTH_TIMEOUT_MS,
         status_dir: str | None = None,
+        in_tenant: bool = False,
         timeout_s: float = TIMEOUT_S,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -79,6 +92,7 @@ class PipelineMonitor:
         self._subscriptions = pollers(subscriptions, SubscriptionReport)
         self._health = HealthTracker(health_timeout_ms)
         self._now = now
+        self._in_tenant = in_tenant or bool(connection.tenant)
         self._extents = ExtentReader()
         self._meter = RecordMeter()
         self._rates = RateTracker()
@@ -118,10 +132,28 @@ class PipelineMonitor:
             if group.offsets_problem
         ]
         sample = replace(
-            sample, cluster=cluster_state(brokers), groups=result.groups, in_flight=result.in_flight, problems=problems
+            sample,
+            cluster=cluster_state(brokers),
+            groups=result.groups,
+            in_flight=result.in_flight,
+            problems=problems,
+            unread={Unread.GROUPS} if problems else set(),
         )
+        sample = self._with_mirrors(sample, brokers)
         sample = replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
         return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))
+
+    def _with_mirrors(self, sample: PipelineSample, brokers: BrokerPool) -> PipelineSample:
+        """Return the sample with the mirrors' status and topics, as far as the user may see them."""
+        try:
+            if may_see_mirrors(sample.cluster, in_tenant=self._in_tenant):
+                mirrors = mirror_documents(brokers)
+                mirrored = {row["topic"] for mirror in mirrors for row in mirror["topics"]}
+                return replace(sample, mirrors=mirrors, mirrored=mirrored)
+            return replace(sample, mirrors=(), mirrored=mirrored_among(brokers, _inputs_of_absent_parts(sample)))
+        except KafkaError as error:
+            problems = [*sample.problems, f"the mirrors cannot be read: {error}"]
+            return replace(sample, mirrors=(), problems=problems, unread={*sample.unread, Unread.MIRRORS})
 
     def graph(self, sample: PipelineSample) -> PipelineGraph:
         """Build the graph of a sample, and add the sample to the history from which rates and health are derived."""
@@ -140,7 +172,13 @@ class PipelineMonitor:
         except (MoldauError, OSError) as error:
             self._brokers.close()
             self._brokers = BrokerPool(self._connection)
-            stale = replace(sample, extents=LogExtents(), problems=[f"{CLUSTER_UNREADABLE}: {error}"])
+            stale = replace(
+                sample,
+                extents=LogExtents(),
+                problems=[f"the cluster cannot be read: {error}"],
+                unread={Unread.CLUSTER},
+                mirrors=(),
+            )
             graph = self.graph(stale)
             nodes = (
                 replace(node, state=NodeState.UNREACHABLE) if node.kind is NodeKind.TOPIC else node

@@ -40,6 +40,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
         hold_ms: How long the task may collect records before it commits them.
         has_differences: A sink knows that its target differs from its source.
         lacks_input: A source has not found any input yet.
+        wait: The TaskWait that says what the task waits for, if anything.
     """
 
     stalled_since_ms: int | None = None
@@ -47,6 +48,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     hold_ms: int = 0
     has_differences: bool = False
     lacks_input: bool = False
+    wait: str = ""
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):
@@ -143,6 +145,7 @@ class Consistency(msgspec.Struct, frozen=True):
 
     guarantee: Guarantee
     reasons: list[str] = []
+    is_spare: bool = False  # the process only waits to take over, so it knows just the least that is guaranteed
 
 
 class ProgramReport(msgspec.Struct, frozen=True):
@@ -224,13 +227,14 @@ class ProgramReport(msgspec.Struct, frozen=True):
                 for error in self.errors
             ],
             has_hidden_topics=True,
-            consistency=self.consistency and Consistency(self.consistency.guarantee),  # the reasons name topics
+            consistency=self.consistency and msgspec.structs.replace(self.consistency, reasons=[]),  # they name topics
         )
 
 
 def weakest_consistency(reports: Sequence[ProgramReport]) -> Consistency | None:
-    """Return the weakest guarantee that one of a program's instances reports."""
+    """Return the weakest guarantee that one of a program's instances reports. Spares count only on their own."""
     reported = [report.consistency for report in reports if report.consistency is not None]
+    reported = [consistency for consistency in reported if not consistency.is_spare] or reported
     return min(reported, key=lambda consistency: list(Guarantee).index(consistency.guarantee), default=None)
 
 

@@ -6,6 +6,7 @@ import logging
 import math
 import time
 
+from moldau.client.connect_rest import TaskWait
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
@@ -63,7 +64,8 @@ class Outage:
             raise ConnectorTaskFailed(f"{self.subject} is still unavailable after {self._limit}: {why}. {advice}")
         self.retries.failed(error, obeys=True)
         self.retries.due_s = min(self.retries.due_s, self._failing_s + self._longest_s)
-        task.waiting(f"waiting for {self.subject}: {why}")
+        wait = TaskWait.SLOW_TARGET if error.retry_after_s == 0 else TaskWait.OUTAGE
+        task.waiting(f"waiting for {self.subject}: {why}", wait)
         if not self.is_brief and now_s - self._logged_s >= _REMINDER_S:
             self._logged_s = now_s
             logger.warning("%s is %s", task.name, task.trace)

@@ -21,6 +21,7 @@ from copy import copy
 from dataclasses import replace
 from enum import StrEnum
 
+from moldau.client.connect_rest import TaskWait
 from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import PipelineError
@@ -101,6 +102,7 @@ class WorkerTask:
         self.is_draining = False  # true shortly before a stop; a sink must then write its whole buffer
         self.state = TaskState.UNASSIGNED
         self._trace = ""
+        self._wait: TaskWait | None = None
         self.stall: PipelineError | None = None  # the error to report while a call of the connector hangs
         self.held = HeldTopics(copy(backoff))
         self.failure: BaseException | None = None
@@ -141,6 +143,11 @@ class WorkerTask:
         """The reason why the task has failed or is waiting. A failure is shown until the task has got past it."""
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
+
+    @property
+    def wait(self) -> TaskWait | None:
+        """What the running task waits for, if anything."""
+        return TaskWait.OUTAGE if self.stall else self._wait
 
     def restart(self) -> None:
         """Restart a failed task without waiting for the backoff."""
@@ -205,11 +212,13 @@ class WorkerTask:
             failed = [failure.error for failure in self.held.failures.values() if failure.reported.fatal]
             self.failure, state = (failed[-1], TaskState.FAILED) if failed else (self.failure, TaskState.RUNNING)
         self.state, self._trace = state, ""
+        self._wait = None
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None
 
-    def waiting(self, why: str) -> None:
+    def waiting(self, why: str, wait: TaskWait) -> None:
         """Report a temporary reason why no records move. The next call of `working` clears it."""
+        self._wait = wait
         if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
 
@@ -277,6 +286,7 @@ class WorkerTask:
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 self._streak.failed(self.fatal_error.message, self.fatal_error.record, is_permanent=is_final)
                 self.failure, self._trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
+                self._wait = None
                 may_duel = isinstance(error, TaskFenced) and self.is_still_assigned is None
                 wait_s = self._backoff.longest_s if may_duel else self._backoff.failed()
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):

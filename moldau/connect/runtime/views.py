@@ -113,10 +113,12 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
 def _progress(task: WorkerTask) -> TaskProgress:
     """Return what health checks need to know about a task, such as since when a source has stalled."""
     if isinstance(task.connector, SinkConnector):
-        return TaskProgress(hold_ms=task.connector.commit_delay_ms, has_differences=bool(task.differences))
+        return TaskProgress(
+            hold_ms=task.connector.commit_delay_ms, has_differences=bool(task.differences), wait=task.wait or ""
+        )
     stalled_since_ms = int(task.progress_s * 1000) if time.time() - task.progress_s > _STALLED_S else None
     is_empty = isinstance(task.connector, SourceConnector) and task.connector.began_without_input and not task.records
-    return TaskProgress(stalled_since_ms, bool(task.unreadable_inputs), lacks_input=is_empty)
+    return TaskProgress(stalled_since_ms, bool(task.unreadable_inputs), lacks_input=is_empty, wait=task.wait or "")
 
 
 def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:

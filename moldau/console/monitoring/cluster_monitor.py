@@ -17,7 +17,7 @@ from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.quorum import QuorumInfo, quorum_state
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
-from moldau.client.diagnostics.mirror_health import mirror_documents
+from moldau.client.diagnostics.mirror_health import may_see_mirrors, mirror_documents
 from moldau.client.diagnostics.remote_health import RemoteProblem, grouped_problems
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
@@ -122,7 +122,7 @@ class ClusterMonitor:
                 # Do not ask for the quorum as a tenant's user. The request would be denied and written to the audit
                 # log.
                 self._quorum = None if self._in_tenant else _quorum(brokers)
-            sees_mirrors = not self._in_tenant and is_authorized(state.operations, AclOperation.DESCRIBE_CONFIGS)
+            sees_mirrors = may_see_mirrors(state, in_tenant=self._in_tenant)
             snapshot = ClusterSnapshot(
                 int(began_s * 1000),
                 state,

@@ -20,6 +20,7 @@ from moldau.client.diagnostics.mirror_health import unhealthy_among
 from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
+from moldau.client.pipeline.discovery import reads_only_copies
 from moldau.client.pipeline.model import Health, NodeKind, PipelineNode
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.trends import TrendDirection, Trends
@@ -60,13 +61,7 @@ def findings(
     The lag of the `blocked` groups is left out, because the caller reports those groups.
     """
     mirrored = {row["topic"] for mirror in seen.mirrors for row in mirror["topics"]}
-    # Ignore a group that has no members and reads only mirrored topics. Its offsets were probably copied by the mirror,
-    # and its consumers run in the source cluster.
-    groups = [
-        lag
-        for lag in seen.groups.values()
-        if lag.group.members or any(part.topic not in mirrored for part in lag.partitions)
-    ]
+    groups = [lag for lag in seen.groups.values() if not reads_only_copies(lag.group, mirrored)]
     results = [
         *partition_findings(seen.state, copies_of(balancer)),
         *balancer_findings(balancer),
@@ -240,6 +235,8 @@ def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[Healt
 def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
     """Yield findings for pipeline nodes that are blocked or degraded, or have dead letters or earlier errors."""
     for node in nodes:
+        if node.kind is NodeKind.MIRROR and node.errors:
+            continue  # `findings` reports these errors
         title, page = f"{node.kind.capitalize()} {node.name}", (("map",), {"focus": node.id})
         step = f"Last error: {node.errors[0].message}" if node.errors else "See its page, and the log of its process."
         if node.problem:

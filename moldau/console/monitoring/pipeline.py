@@ -66,6 +66,7 @@ class _LoginPipeline:
             options.programs,
             options.projections,
             health_timeout_ms=options.health_timeout_ms,
+            in_tenant=bool(login.tenant),
         )
         self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
 

@@ -16,6 +16,7 @@ KIND_TITLES = {
     NodeKind.SINK: "Sink connector",
     NodeKind.GROUP: "Consumer group",
     NodeKind.SERVICE: "Service",
+    NodeKind.MIRROR: "Mirror",
 }
 
 WIDTH_MIN, WIDTH_MAX = 164, 292

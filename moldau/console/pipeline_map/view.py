@@ -109,6 +109,8 @@ class NodeCard:
                 return self.url("programs", "show", program=name)
             case NodeKind.PROJECTION:
                 return self.url("projections", "show", projection=name)
+            case NodeKind.MIRROR:
+                return self.url("mirrors")
             case NodeKind.SERVICE if not self.node.group:
                 return self.url("map", focus=self.node.id)
             case NodeKind.GROUP | NodeKind.SERVICE:

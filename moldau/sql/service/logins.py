@@ -7,6 +7,7 @@ import ssl
 import time
 import zoneinfo
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from moldau.client.admin.tenancy import own_tenant, visible_tenants
@@ -14,6 +15,7 @@ from moldau.client.config import Connection, split_address
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.http_client import parse_base_url
 from moldau.client.net.tls_files import inline_pem_files, tls_files, with_current_pem
+from moldau.client.pipeline.failed_feeds import FEEDS_DIR
 from moldau.sql.service.sandbox import Access
 
 RECHECK_S = 15.0
@@ -89,6 +91,9 @@ class QueryLogin:
         settings, system_cas = self._connection.settings, ssl.get_default_verify_paths()
         # Leave out a properties file with inline certificates, because it may also hold the operator's password.
         certificates = set(tls_files(settings)) - set(inline_pem_files(settings).values())
-        paths = (*certificates, system_cas.cafile, system_cas.capath, *_RESOLVER_FILES, *zoneinfo.TZPATH)
+        if feeds := os.environ.get(FEEDS_DIR):
+            with suppress(OSError):  # the sandbox can allow only a directory that exists
+                os.makedirs(feeds, 0o700, exist_ok=True)
+        paths = (feeds, *certificates, system_cas.cafile, system_cas.capath, *_RESOLVER_FILES, *zoneinfo.TZPATH)
         files = {path: os.stat(path).st_ino for path in paths if path and os.path.exists(path)}
         return Access(files, sorted(self._ports))

@@ -19,6 +19,7 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
+from moldau.client.pipeline.failed_feeds import FEEDS_DIR
 from moldau.core.base import macos
 from moldau.sql.errors import LimitExceeded, QueryCancelled
 from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
@@ -31,7 +32,16 @@ WATCH_S = 0.02  # how often limits and cancellation are checked; a result does n
 INTERRUPT_S = 1.0  # a process is killed if its job has not stopped this long after the interrupt
 _PROGRESS_EVERY_S = 0.2
 # A query process inherits only the variables that start like this. Other variables may hold secrets.
-_INHERITED = ("PYTHON", "LD_LIBRARY_PATH", "LC_", "NUMBA_", "SSL_CERT_", "OPENSSL_CONF", "MOLDAU_PROTOBUF_INDEXES")
+_INHERITED = (
+    "PYTHON",
+    "LD_LIBRARY_PATH",
+    "LC_",
+    "NUMBA_",
+    "SSL_CERT_",
+    "OPENSSL_CONF",
+    "MOLDAU_PROTOBUF_INDEXES",
+    FEEDS_DIR,
+)
 
 
 class QueryProcess:

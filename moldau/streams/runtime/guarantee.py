@@ -8,6 +8,7 @@ from moldau.client.pipeline.reports import Consistency, Guarantee
 
 _NAMES_MAX = 5
 _LONG_STEP_MS = 2000
+_SPARE = "this process is a spare; the working process may report a stronger guarantee"
 SEVERAL_PROCESSES = "several processes share the partitions; with moldau.consistent=true, one process does the work"
 
 
@@ -36,6 +37,14 @@ def consistency(
         return Consistency(Guarantee.TRANSACTIONS, exceptions)
     reasons = [f"{_listed(topics)}: {why or Guarantee.TRANSACTIONS}" for why, topics in by_obstacle.items()]
     return Consistency(Guarantee.OFFSETS, reasons + exceptions)
+
+
+def spare_consistency(sources: Collection[str], eventual_outputs: Mapping[str, str]) -> Consistency | None:
+    """Return the guarantee that a waiting spare can name. It reads no cuts, so it cannot promise whole transactions."""
+    best = consistency(sources, dict.fromkeys(sources, ""), eventual_outputs, is_alone=True)
+    if best is None:
+        return None
+    return Consistency(Guarantee.OFFSETS if sources else Guarantee.EVENTUAL, [_SPARE, *best.reasons], is_spare=True)
 
 
 def long_steps(waiting_since_ms: Mapping[str, int], now_ms: int) -> list[str]:

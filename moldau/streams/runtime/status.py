@@ -58,7 +58,7 @@ from moldau.streams.editing.program_graph import ProgramGraph, topics_of
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.operators.factory import ROW_BY_ROW
 from moldau.streams.runtime.cuts.barrier import NO_CUTS
-from moldau.streams.runtime.guarantee import consistency, long_steps
+from moldau.streams.runtime.guarantee import consistency, long_steps, spare_consistency
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.queries.column_origins import table_origins
 from moldau.streams.runtime.queries.queried_tables import (
@@ -158,10 +158,13 @@ class ProgramStatus:
         ]
 
     def _consistency(self) -> Consistency | None:
-        """Return the guarantee of this process, or None while it processes no partitions."""
+        """Return the guarantee of this process, or None while it neither processes partitions nor is a spare."""
         engine, session = self._worker.engine, self._worker.session
-        if engine is None or session is None or not (session.group.is_running and session.group.open):
+        if engine is None or session is None or not session.group.is_running:
             return None
+        if not session.group.open:
+            is_spare = self._worker.options.is_consistent
+            return spare_consistency(engine.consistent_topics, engine.eventual_outputs) if is_spare else None
         obstacles = session.cuts.obstacles | session.ungated
         for topic, roots in engine.plan.sources.items():
             if obstacles.get(topic) == NO_CUTS and not any(engine.plan.stream_of(root).changes for root in roots):

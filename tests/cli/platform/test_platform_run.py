@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import json
 import os
 import re
 import signal
@@ -16,7 +17,17 @@ from moldau.cli.main import run
 from moldau.cli.platform import state_dir
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.terminal_view import TerminalView
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineEdge, PipelineError, PipelineGraph, PipelineNode
+from moldau.client.pipeline.model import (
+    Health,
+    HealthCode,
+    NodeKind,
+    NodeState,
+    PartHealth,
+    PipelineEdge,
+    PipelineError,
+    PipelineGraph,
+    PipelineNode,
+)
 from tests.support.cli.scripted_platform import scripted_platform
 from tests.support.waiting import async_wait_until
 
@@ -197,3 +208,18 @@ def test_a_second_platform_names_the_process_of_the_first(tmp_path, monkeypatch)
         with pytest.raises(CliError, match=f"as process {os.getpid()}$"), StateDirectory(tmp_path, 1024):
             pass
         assert (tmp_path / "addresses.json").exists()
+
+
+async def test_a_part_that_cannot_start_hides_no_health(platform, capsys):
+    platform.file.write_text(f'{BROKER}{PROGRAM}[up]\n"health.timeout.ms" = 1000\n')
+    platform.script("streams.errors", stuck="wrong password")
+    blocked = PartHealth(Health.BLOCKED, 0, "it stands still", HealthCode.NO_PROGRESS)
+    program = PipelineNode(NodeKind.PROGRAM, "errors", NodeState.UNREACHABLE, health=blocked)
+    platform.graph = PipelineGraph((program, PipelineNode(NodeKind.MIRROR, "east", health=blocked)))
+    async with platform.running():
+        await platform.shows("wrong password")
+        await platform.shows("mirror east is blocked")
+        assert await asyncio.to_thread(run, ["status", "--output", "json"]) == Exit.CHECK_FAILED
+    parts = {row["part"]: row for row in json.loads(capsys.readouterr().out)["parts"]}
+    assert parts["streams.errors"]["last_error"] == "its last output: wrong password"
+    assert parts["mirrors.east"]["health_code"] == "no_progress"

@@ -11,6 +11,7 @@ from moldau.client.connect_rest import ConnectorStatus, TaskStatus
 from moldau.client.consumer.record_counts import RangeScan
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
 from moldau.client.groups.in_flight import InFlight
+from moldau.client.mirrors.status import MirrorStatus, status_document
 from moldau.client.model import (
     BrokerNode,
     GroupDescription,
@@ -33,6 +34,7 @@ from moldau.client.pipeline.reports import (
     TopologyStep,
 )
 from moldau.console.monitoring.findings import Severity, health_findings
+from moldau.core.protocol.mirrors import MirrorProblem, PartitionReport, SyncReport, mirror_config
 
 TIMEOUT_S = 10
 A, B = ("a", 0), ("b", 0)
@@ -195,3 +197,48 @@ def test_dead_letters_are_reported_without_any_counter_until_a_group_has_read_th
 def test_a_group_without_offsets_is_mentioned_if_its_topic_has_records(records):
     graph = build_graph(sample(group({}, [(A,)]), a=records))
     assert len(list(health_findings(graph.nodes))) == bool(records)
+
+
+def mirror(copied=9, state="mirroring", problem=None, partition_state="copying"):
+    partition = PartitionReport(topic="a", partition=0, state=partition_state, copied_offset=copied, source_offset=99)
+    status = MirrorStatus(state, [partition], [SyncReport("", [problem] if problem else [])])
+    return sample(mirrors=[status_document("east", mirror_config({"state": state}), status)])
+
+
+MIRRORS = {
+    "caught up": (lambda t: mirror(99), OK),
+    "catching up": (mirror, OK),
+    "starting": (lambda t: mirror(t, partition_state="waiting" if t < 5 else "copying"), OK),
+    "standing still without an error": (lambda t: mirror(), BLOCKED),
+    "half promoted": (lambda t: mirror(99, "stopping"), BLOCKED),
+    "promoted": (lambda t: mirror(state="promoted"), {}),
+    "without ACLs": (lambda t: mirror(t, problem=MirrorProblem("no ACLs")), {0: "degraded"}),
+    "cut off": (
+        lambda t: mirror(99, problem=MirrorProblem("gone", code="source_unreachable")),
+        {0: "degraded", TIMEOUT_S: "blocked"},
+    ),
+}
+
+
+@pytest.mark.parametrize(("sample_at", "expected"), MIRRORS.values(), ids=MIRRORS)
+def test_a_mirror_has_a_health(sample_at, expected):
+    assert changes(sample_at)[0] == expected
+
+
+@pytest.mark.parametrize(
+    ("mirrored", "runs_s", "state", "code"),
+    [("ab", 0, "idle", "runs_at_source"), ("a", 0, "blocked", "no_progress"), ("ab", 1, "blocked", "no_progress")],
+)
+def test_a_sink_of_the_other_site_is_not_blocked(mirrored, runs_s, state, code):
+    def sample_at(second):
+        members = ((A, B),) if second < runs_s else ()
+        return sample(group({A: 5, B: 5}, members, "connect-c"), mirrored=set(mirrored))
+
+    _, health = changes(sample_at)
+    assert (health.state, health.code) == (state, code)
+
+
+@pytest.mark.parametrize(("wait", "expected"), [("outage", True), ("remote_storage", True), ("slow_target", False)])
+def test_the_code_of_a_waiting_task_decides_whatever_its_trace_says(wait, expected):
+    for trace in ("hidden", "waiting for the target"):
+        assert TaskStatus(0, "RUNNING", "", trace, wait).has_outage == expected

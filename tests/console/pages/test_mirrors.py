@@ -6,6 +6,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from moldau.cli.main import run
 from moldau.client.admin.transactions import abort_hanging, find_hanging
 from moldau.client.config import Connection
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
+from moldau.client.views.feed_watch import FeedWatch
 from moldau.core.base.errors import KafkaError
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
@@ -54,6 +56,7 @@ def test_the_console_shows_the_problem_and_marks_the_topic(second_site):
         page = web.get("/mirrors").text
         assert all(text in page for text in (CUT_OFF, "moldau mirror promote old --force", "orders"))
         assert f"Mirror old: {CUT_OFF}" in web.get("/overview").text
+        assert "mirror:old" in web.get("/map").text
         assert "mirrored" in web.get("/topics").text
         assert "mirrored, read-only" in web.get("/topics/orders/produce").text
         assert "until its mirror is promoted" in web.post("/topics/orders/produce", {"value": "2"}).text
@@ -66,6 +69,13 @@ def test_the_console_shows_the_problem_and_marks_the_topic(second_site):
 def test_health_checks_mention_the_mirror(second_site, command, capsys):
     run([*command.split(), "-b", second_site])
     assert CUT_OFF in capsys.readouterr().out
+
+
+def test_a_query_of_a_mirrored_view_blames_the_mirror_and_not_the_program(second_site):
+    view = ViewDeclaration("billing", "orders", "orders", "", ViewKind.UPDATING, {})
+    assert FeedWatch(Connection.build(second_site, "")).problems(view) == [
+        "the mirror 'old', which feeds it, cannot copy"
+    ]
 
 
 def test_a_transaction_of_the_source_is_not_hanging_and_cannot_be_aborted(second_site):

@@ -11,7 +11,7 @@ from moldau import sql
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
-from moldau.client.views.program_watch import ProgramWatch
+from moldau.client.views.feed_watch import FeedWatch
 from moldau.client.views.store import read_declarations
 from moldau.streams.runtime.view_declarations import publish_views
 from tests.support.stored_topics import Sent, Topics
@@ -64,11 +64,12 @@ def test_a_declaration_follows_its_program_and_its_topic(request: pytest.Fixture
 def test_a_program_is_reported_while_an_old_record_waits(request: pytest.FixtureRequest) -> None:
     bootstrap, now_s = request.getfixturevalue("broker").bootstrap, 1_700_000_000
     topic = Topics(bootstrap).new([Sent(1, timestamp=now_s * 1000)])
-    watch = ProgramWatch(Connection.build(bootstrap, "", "", {}), lambda: now_s)
+    watch = FeedWatch(Connection.build(bootstrap, "", "", {}), clock=lambda: now_s)
+    view = ViewDeclaration(topic, "v", "v", "", ViewKind.UPDATING, {})
     with closing(Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "enable.auto.commit": False})) as member:
         member.subscribe([topic])
         wait_until(lambda: member.poll(0.01) or member.assignment())
         for offset, problem in (0, ""), (0, f"is blocked or far behind at offset 0 of {topic}-0"), (1, ""):
             member.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
             now_s += 100
-            assert watch.problem(topic) == problem
+            assert watch.problems(view) == ([f"its program {topic!r} {problem}"] if problem else [])

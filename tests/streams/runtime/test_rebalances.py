@@ -15,6 +15,7 @@ from confluent_kafka import Producer
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.pipeline.reports import Guarantee, weakest_consistency
 from moldau.streams import App, col, count
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import KeysMoved
@@ -22,6 +23,7 @@ from moldau.streams.runtime import membership
 from moldau.streams.runtime.assignors import STRATEGY
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.membership import GroupMembership
+from moldau.streams.runtime.status import ProgramStatus
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
@@ -147,6 +149,10 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
 
             wait_until(has_settled)
             assert (len(first.tasks), len(second.tasks)) == (8, 0)
+            spare, working = (ProgramStatus(process.worker, None) for process in (second, first))
+            wait_until(lambda: spare.report().consistency and working.report().consistency)
+            assert spare.report().consistency.guarantee is Guarantee.OFFSETS
+            assert not weakest_consistency([spare.report(), working.report()]).is_spare
             early_work = Mock()
             monkeypatch.setattr(second.worker.session, "work_for_an_interval", early_work)
             monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)

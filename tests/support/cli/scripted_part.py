@@ -41,7 +41,11 @@ def main(name, descriptor):
         if ending.startswith("STATUS="):
             notify(ending)
         return 0
-    notify("READY=1")
+    if stuck := script.get("stuck"):
+        sys.stdout.write(f"{stuck}\n")
+        sys.stdout.flush()
+    else:
+        notify("READY=1")
     while signal.sigwait([signal.SIGTERM, signal.SIGUSR1]) == signal.SIGUSR1:
         note(f"stop sources of {name}")
         notify("STATUS=sources stopped")

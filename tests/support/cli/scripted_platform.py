@@ -44,12 +44,13 @@ class ScriptedPlatform:
     def output(self) -> str:
         return Path("output.txt").read_text()
 
-    def script(self, part: str, endings: Sequence[str] = (), **checked: object) -> None:
+    def script(self, part: str, endings: Sequence[str] = (), stuck: str = "", **checked: object) -> None:
         """Set the fields of a part's `CheckResult`, and how its runs end. Without `endings`, it runs until SIGTERM.
 
         An ending is `finished`, `killed`, a line `error: ...`, or a notification `STATUS=...`. The last one repeats.
+        With `stuck`, the part prints that line and never becomes ready.
         """
-        self._scripts[part] = {"checked": checked, "endings": endings}
+        self._scripts[part] = {"checked": checked, "endings": endings, "stuck": stuck}
         Path("scripts.json").write_text(json.dumps(self._scripts))
 
     async def shows(self, text: str, count: int = 1) -> None:

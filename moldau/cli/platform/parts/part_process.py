@@ -109,6 +109,11 @@ class PartProcess(ChildProcess):
         self.last_lines += lines
         self._on_lines(lines)
 
+    @property
+    def last_line(self) -> str:
+        """The last line of output that is not blank, or an empty string."""
+        return next((line.strip() for line in reversed(self.last_lines) if line.strip()), "")
+
     def describe_exit(self) -> str:
         """Return one line that says why the process has ended."""
         code = self.exit_code or 0
@@ -117,8 +122,8 @@ class PartProcess(ChildProcess):
         errors = [line.removeprefix("error: ") for line in self.last_lines if line.startswith("error: ")]
         if errors and code:
             return errors[-1]
-        last = next((line for line in reversed(self.last_lines) if line.strip()), "")
-        return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
+        last = self.last_line
+        return f"exited with {code}: {last}" if code and last else f"exited with {code}"
 
     def _spawn(self, descriptors: Sequence[int], output: int) -> None:
         """Start the child process in a new process group.

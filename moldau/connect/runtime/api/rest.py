@@ -209,6 +209,8 @@ class RestApi:
         """Return the status JSON of `part`, which is the connector itself or one of its tasks."""
         worker_id = part.worker_id if connector.worker_id else self._worker_id()
         state = {"state": part.state, "worker_id": worker_id, "version": connector.kind and connector.kind.version}
+        if isinstance(part, TaskView) and part.progress.wait:
+            state["moldau_wait"] = part.progress.wait
         return {**state, "trace": shown_trace(part, request.caller)} if part.trace else state
 
     def _create(self, request: RestRequest) -> RestResponse:

@@ -16,6 +16,7 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.metadata import describe_topic
 from moldau.client.admin.offsets import topic_offsets
 from moldau.client.config import Connection
+from moldau.client.connect_rest import TaskWait
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import EARLIEST, EARLIEST_LOCAL
 from moldau.client.net.authentication import can_log_in
@@ -61,8 +62,9 @@ class RemoteWait:
 
     def check(self, consumer: Consumer, assigned: Collection[TopicPartition]) -> None:
         """Report the partitions that wait for remote storage, checking at most once every `SILENCE_S`."""
-        if self._waiting and self._task.trace.startswith(_WAITING):
-            self._task.waiting(self._task.trace)  # report again, because a commit for other partitions clears the error
+        if self._waiting and self._task.wait is TaskWait.REMOTE_STORAGE:
+            # Report it again, because a commit for other partitions clears the error.
+            self._task.waiting(self._task.trace, TaskWait.REMOTE_STORAGE)
         if time.monotonic() < self._due_s:
             return
         silent = sorted(place for place in assigned if place not in self._active)
@@ -109,10 +111,13 @@ class RemoteWait:
         task = self._task
         if waiting:
             names = some_of([f"{topic}-{partition}" for topic, partition in waiting])
-            task.waiting(f"{_WAITING}: the next records of {names} have not arrived; see `moldau cluster health`")
+            task.waiting(
+                f"{_WAITING}: the next records of {names} have not arrived; see `moldau cluster health`",
+                TaskWait.REMOTE_STORAGE,
+            )
             if not self._waiting:
                 logger.warning("%s is %s", task.name, task.trace)
-        elif self._waiting and task.trace.startswith(_WAITING):
+        elif self._waiting and task.wait is TaskWait.REMOTE_STORAGE:
             logger.info("%s no longer waits for remote storage", task.name)
             task.working(task.state)
         self._waiting = waiting

@@ -13,6 +13,7 @@ from moldau.connect import BatchingSink, Offsets, SinkRecord, TargetUnavailable,
 from moldau.connect.batching import Reject
 from moldau.connect.runtime.sink import call_watch, sink_task
 from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.views import task_view
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
@@ -104,6 +105,7 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
         (task,) = worker.create(config(topics="wide", **{"consumer.override.max.poll.records": "2"})).tasks
         wait_until(lambda: target.failures >= 4)
         assert (task.state, task.trace) == (TaskState.RUNNING, "waiting for the target: no put")
+        assert task_view(task).progress.wait == "outage"
         assert [group.state.lower() for group in Admin(rig.connection).groups()] == ["stable"]
         task.is_paused = True
         wait_until(lambda: task.state is TaskState.PAUSED)
