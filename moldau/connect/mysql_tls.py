@@ -30,12 +30,14 @@ def parse_tls_versions(text: str) -> tuple[TLSVersion, ...]:
 def connect_with_versions(versions: Sequence[TLSVersion], **arguments: Any) -> pymysql.Connection[Any]:
     """Connect with PyMySQL, allowing only the given TLS versions. Raise MySQLError on failure.
 
-    If `versions` is empty, the driver's defaults apply.
+    If `versions` is empty, the driver's defaults apply. The connection ends if it falls silent.
     """
     import pymysql  # imported here, so that settings can be validated without the driver
 
+    from moldau.connect.liveness.mysql import WatchedConnection
+
     # Passing our own SSL context would make TLS mandatory, so change the context that the driver creates.
-    connection: pymysql.Connection[Any] = pymysql.connect(defer_connect=True, **arguments)
+    connection: pymysql.Connection[Any] = WatchedConnection(defer_connect=True, **arguments)
     if versions and (context := getattr(connection, "ctx", None)):
         context.minimum_version, context.maximum_version = min(versions), max(versions)
     try:

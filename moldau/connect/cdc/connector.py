@@ -359,6 +359,14 @@ class CaptureSource(SourceConnector):
         return self.heartbeat_name or f"{self.heartbeat_prefix}{self.delimiter}{self.prefix}"
 
     @property
+    def optional_topics(self) -> dict[str, str]:
+        """The topics that hold no rows, each with the setting that turns it off."""
+        return {
+            self.heartbeat_topic: "heartbeat.interval.ms=0",
+            self.topic(self.transaction_suffix): "provide.transaction.metadata=false",
+        }
+
+    @property
     def stop_scope(self) -> str:
         """The database's address.
 

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from moldau.connect.liveness.tcp import keep_alive
+
 T = TypeVar("T")
 
 _READ_BYTES = 256 << 10
@@ -63,7 +65,7 @@ class Connection:
         accepted.setblocking(False)
         with suppress(OSError):  # The sender may already have reset the connection.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        keep_alive(accepted)
         self.sender = sender
         self.active_s = time.monotonic()  # when the last request or message was completed
         self.is_reading = False  # whether it is waiting for data from the sender

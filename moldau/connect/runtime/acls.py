@@ -1,15 +1,17 @@
 """Checks at startup that a source or sink has the ACLs that it needs.
 
-Topics that a transform chooses are not known at startup, and are not checked.
+Topics that a transform chooses are not known at startup, and are checked only once a write to them was denied.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, TOPIC, TRANSACTIONAL_ID
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.offsets.offsets_topic import SHARED_TOPIC
 
@@ -44,6 +46,16 @@ def require_source_rights(
         require_permissions(connection.with_settings(config.client), writing)
     else:
         require_permissions(connection, reading + writing)
+
+
+def require_topic_rights(connection: Connection, topics: Collection[str], source: SourceConnector) -> None:
+    """Raise KafkaException if a source may not write one of these topics. `connection` has the source's login."""
+    optional = source.optional_topics if isinstance(source, CaptureSource) else {}
+    advice = {
+        topic: f"With {setting}, the connector does not need the topic {topic}" for topic, setting in optional.items()
+    }
+    if rights := [RequiredAcl("write,create", TOPIC, topic, warning=advice.get(topic, "")) for topic in sorted(topics)]:
+        require_permissions(connection, rights)
 
 
 def require_sink_rights(

@@ -120,6 +120,7 @@ class WorkerTask:
         self.counts: Counter[str] = Counter()  # the connector's own counters
         self.gauges: dict[str, float] = {}  # the connector's own gauges
         self.topics: set[str] = set()  # the topics that the task has written or read
+        self.denied_topics: set[str] = set()  # a source does not start again until it may write these topics
         self.connector: Connector | None = None  # the current instance, for `interrupt`
         self.resource: TaskResource | None = None  # stays open across restarts, such as a source's listening socket
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
@@ -335,6 +336,6 @@ def trace_of(error: BaseException) -> str:
     """Return the REST API's `trace` for an error: a message if the error is expected, otherwise a traceback."""
     if isinstance(error, ConfigError | ConnectorTaskFailed):
         return _with_notes(str(error), error)
-    if isinstance(error, Unreachable):  # an outage is not a bug, so it needs no traceback
+    if isinstance(error, Unreachable) or is_authorization_error(error):  # these are no bugs, and need no traceback
         return summary(error)
     return "".join(traceback.format_exception(error))

@@ -200,6 +200,10 @@ class BinlogSettings(CaptureSource):
         self.tls_versions = driver.for_mysql(mariadb=self.connector_name == "mariadb")
         return settings
 
+    @property
+    def optional_topics(self) -> dict[str, str]:
+        return {**super().optional_topics, self.prefix: "include.schema.changes=false"}
+
     def check(self) -> None:
         super().check()
         if not (find_spec("pymysql") and find_spec("pymysqlreplication")):

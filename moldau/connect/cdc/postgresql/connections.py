@@ -14,6 +14,7 @@ from psycopg import sql
 
 from moldau.connect.cdc.postgresql import advice
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.liveness.postgresql import connect_watched
 from moldau.core.base.errors import ConfigError
 
 Connection = psycopg.Connection[tuple[Any, ...]]
@@ -25,13 +26,7 @@ SET extra_float_digits = 3; SET standard_conforming_strings = on; SET row_securi
 SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0;
 SET default_transaction_isolation = 'read committed'
 """
-_TIMEOUTS: dict[str, Any] = {
-    "connect_timeout": 10,
-    "keepalives_idle": 30,
-    "keepalives_interval": 10,
-    "keepalives_count": 3,
-    "tcp_user_timeout": 60_000,
-}
+_TIMEOUTS: dict[str, Any] = {"connect_timeout": 10, "tcp_user_timeout": 60_000}
 # The timeouts to turn off, each with the first version that has it. `lock_timeout` is among them because creating a
 # slot waits for the locks of running transactions.
 _TIME_LIMITS = {
@@ -81,7 +76,7 @@ class Connections:
         """Open a connection without changing its session settings. The caller has to call `configure`."""
         settings = self._settings
         try:
-            connection = psycopg.connect(
+            connection = connect_watched(
                 autocommit=True,
                 prepare_threshold=None,
                 host=settings.hostname,

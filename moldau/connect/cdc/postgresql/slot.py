@@ -32,7 +32,9 @@ SELECT plugin, database, restart_lsn::text, confirmed_flush_lsn::text, ({LOG_END
 FROM pg_replication_slots s WHERE slot_name = %s
 """
 _FAILOVER_SINCE = 170000
-_MONITOR_S = 5.0  # The maximum time between status updates. It must be well below the server's wal_sender_timeout.
+# The maximum time between status updates. It must be well below the server's wal_sender_timeout. It must also be well
+# below SILENCE_S, because the server's replies are the heartbeat of an idle stream.
+_MONITOR_S = 5.0
 
 
 class Slot(NamedTuple):

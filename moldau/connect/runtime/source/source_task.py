@@ -36,7 +36,7 @@ from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.connector import SourceConnector, StoredStop
 from moldau.connect.destinations import Destinations
 from moldau.connect.records import Partition, Position, Positions, SameKeyRecords, SourceBatch, SourceRecord
-from moldau.connect.runtime.acls import require_source_rights
+from moldau.connect.runtime.acls import require_source_rights, require_topic_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
 from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
@@ -150,6 +150,7 @@ class SourceTask:
         if source.split_topic is not None and self._settings.tolerance == "none":
             self._splits_grown_records = bool(self._settings.transforms)
         self._task.connector = source
+        self._check_denied_topics(source)
         try:
             self._open()
             self._check_for_forced_promotion(source)
@@ -166,6 +167,7 @@ class SourceTask:
                 raise
         except KafkaException as error:
             if (cause := self._cause_of(error.args[0])).code() not in _FENCED:
+                self._check_denied_topics(source)
                 raise
             raise self._fenced(cause.str()) from error
         finally:
@@ -173,6 +175,14 @@ class SourceTask:
             if self._cuts is not None:
                 self._cuts.close()
             source.stop()
+
+    def _check_denied_topics(self, source: SourceConnector) -> None:
+        """Raise KafkaException with advice while the source may not write a topic that has rejected its records.
+
+        Without this check, each restart would look healthy, and would read the input again up to the same record.
+        """
+        require_topic_rights(self._connection.with_settings(self._config.client), self._task.denied_topics, source)
+        self._task.denied_topics.clear()
 
     def _open_cuts(self, source: CaptureSource, positions: Positions) -> None:
         """Prepare to write cuts. If that is not possible, say why in the task's status, and run without them."""
@@ -463,6 +473,8 @@ class SourceTask:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
+        if error is not None and error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED and (topic := message.topic()):
+            self._task.denied_topics.add(topic)
         # Ignore purged records. A purge is caused by another error, which the producer's next call raises.
         if error is not None and error.code() not in _PURGED and not self._rejected:
             self._rejected.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))

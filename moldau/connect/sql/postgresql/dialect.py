@@ -27,6 +27,7 @@ from psycopg.pq import Format
 from sqlalchemy.dialects.postgresql import DOMAIN, INTERVAL, JSONB
 from sqlalchemy.types import TypeEngine
 
+from moldau.connect.liveness.postgresql import connect_watched
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import PostgreSQLAddress
 from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
@@ -110,7 +111,7 @@ class PostgreSQL(Database):
 
     def __init__(self, address: PostgreSQLAddress, *, writes: bool = True, once: bool = False) -> None:
         def connect() -> psycopg.Connection[Any]:
-            return psycopg.connect(prepare_threshold=None, **{**_DEFAULTS, **address.parameters})  # type: ignore[arg-type]
+            return connect_watched(prepare_threshold=None, **{**_DEFAULTS, **address.parameters})  # type: ignore[arg-type]
 
         self._writes = writes
         self._lock_timeout_ms = 5000 if once else 0

@@ -14,11 +14,13 @@ import psycopg
 import pytest
 
 from moldau.connect.cdc.postgresql.source import PostgresSource
+from moldau.connect.liveness import silence_watch
 from moldau.connect.verify.postgresql import PostgresSourceDatabase
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.record_copy import comparable, copied_rows
 from tests.support.brokers.ports import free_port
+from tests.support.faults.silent_proxy import SilentProxy
 from tests.support.requirements import need
 from tests.support.waiting import wait_until
 
@@ -126,3 +128,21 @@ def test_a_pooler_is_warned_of_or_rejected_before_its_sessions_are_changed(
                 assert "connects through a pooler" in caplog.text
         finally:
             pooler.kill()
+
+
+def test_a_silent_stream_fails_the_task_and_the_next_run_loses_nothing(database, monkeypatch):
+    monkeypatch.setattr(silence_watch, "SILENCE_S", 1.5)
+    monkeypatch.setattr(silence_watch, "_CHECK_S", 0.2)
+    database.run("CREATE TABLE t (id int PRIMARY KEY)")
+    with closing(SilentProxy(database.server.port)) as proxy:
+        settings = {"database.port": str(proxy.port), "database.sslmode": "disable", "status.update.interval.ms": "100"}
+        with Run(database, settings) as run:
+            quiet_until_s = time.monotonic() + 2.5
+            run.until(lambda: time.monotonic() > quiet_until_s)  # an idle stream stays open
+            proxy.silence(having_sent=b"START_REPLICATION")
+            database.run("INSERT INTO t VALUES (1)")
+            with pytest.raises(psycopg.OperationalError):
+                run.until(lambda: run.records)
+            run.restart()
+            run.until(lambda: run.records)
+    assert summary(run.records) == [("c", 1)]
