@@ -20,18 +20,28 @@ from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, read_if_reachable, table
 from moldau.client.admin.admin_client import Admin, ClusterDescription
 from moldau.client.admin.features import supported_apis
-from moldau.client.admin.log_dirs import log_directories
-from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_broker
+from moldau.client.admin.log_dirs import log_directories, registered_log_directories
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_broker, visible_quorum
 from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics import mirror_health, remote_health, replica_health
-from moldau.client.diagnostics.balancer_copies import lagging_replicas, read_copies
-from moldau.client.diagnostics.connectivity import REJECTED_LOGIN_HINT, rejected_logins
-from moldau.client.errors import NoQuorum, UnsupportedApi
-from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.client.diagnostics.balancer_copies import read_copies
+from moldau.client.diagnostics.cluster_health import (
+    Fault,
+    PartitionHealth,
+    controller_fault,
+    disk_fault,
+    disk_text,
+    partition_health,
+    remote_fault,
+)
+from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, REJECTED_LOGIN_HINT, rejected_logins
+from moldau.client.errors import NoQuorum
+from moldau.client.grouping import grouped
+from moldau.core.base.errors import KafkaError, MoldauError
 
 _WATCH_S = 1.0
-LEADERLESS = QuorumInfo(-1, -1, -1, ())
 
 
 @click.group(commands=[join, leave, balancer, maintenance, elect, alter, features, upgrade, downgrade])
@@ -78,8 +88,8 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
     """Check the health of partitions and controllers.
 
     Exits with 6 for leaderless or under-replicated partitions, damaged replicas, unreachable controllers, or a rejected
-    login. It also exits with 6 if tiered storage cannot upload, read or delete. A replica that the balancer is adding
-    does not count as under-replicated.
+    login. It also exits with 6 if a log directory is full or has failed, or if tiered storage cannot upload, read or
+    delete. A replica that the balancer is adding does not count as under-replicated.
 
     \b
     Example:
@@ -185,18 +195,7 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
 
 
 def _quorum(connection: Connection) -> QuorumInfo | None:
-    """Return the controller quorum, or None if the cluster or the user's rights do not allow describing it.
-
-    Any other failure returns LEADERLESS, because no broker can describe a quorum that has no leader.
-    """
-    try:
-        return describe_quorum(connection)
-    except UnsupportedApi:
-        return None
-    except KafkaError as error:
-        return None if error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED else LEADERLESS
-    except (MoldauError, OSError):
-        return LEADERLESS
+    return visible_quorum(partial(describe_quorum, connection))
 
 
 def _description(connection: Connection) -> ClusterDescription:
@@ -210,59 +209,66 @@ def _description(connection: Connection) -> ClusterDescription:
 
 
 def _health(connection: Connection) -> dict[str, Any]:
-    """Check the partitions, controllers, logins and remote storage, and return the report of `cluster health`."""
-    admin, quorum = Admin(connection), _quorum(connection)
+    """Read and judge the cluster's state, and return the report of `cluster health`."""
+    admin = Admin(connection)
+    quorum = _quorum(connection)
     description = admin.description()
     controller = description.controller if quorum is None else quorum.leader
     silent = [] if quorum is None else quorum.silent_voters
-    alive = {broker.id for broker in description.brokers}
-    leaderless, under_replicated, partitions = [], [], 0
-    not_eligible: list[dict[str, Any]] = []  # partitions that have no leader although a replica is running
     damaged = replica_health.damaged_replicas(connection)
     remote = remote_health.remote_problems(connection)
     rejected = rejected_logins(connection)
-    for topic in admin.topics():
-        for part in topic.partitions:
-            partitions += 1
-            name = f"{topic.name}-{part.id}"
-            if part.leader not in alive:
-                leaderless.append(name)
-                if part.leader < 0 and alive.intersection(part.replicas):
-                    not_eligible.append({"topic": topic.name, "partition": part.id})
-            elif len(part.isr) < len(part.replicas):
-                under_replicated.append(name)
-    if under_replicated and controller >= 0:
-        under_replicated = _without_balancer_copies(connection, admin, under_replicated)
+    mirrors = mirror_health.unhealthy_mirrors(connection)
+    try:
+        disks, fenced = registered_log_directories(connection.with_timeout_at_most(PROBE_TIMEOUT_S))
+    except (MoldauError, OSError):  # the user may not describe them, or another check reports the broker
+        disks = []
+        fenced = {}
+    state = ClusterState("", controller, tuple(description.brokers), tuple(admin.topics()), frozenset(fenced))
+    partitions = _partition_health(connection, admin, state)
+    subjects = [
+        *((fault, f"{topic}-{index}") for (topic, index), fault in partitions.faults.items()),
+        *((Fault.BROKER_DOWN, str(broker)) for broker in sorted(state.missing)),
+        *((Fault.DAMAGED, str(replica)) for replica in damaged),
+        *((of_disk, disk_text(disk)) for disk in disks if (of_disk := disk_fault(disk))),
+        *((remote_fault(problem), problem.summary) for problem in remote),
+        *((Fault.MIRROR, mirror.name) for mirror in mirrors),
+        *((Fault.LOGIN_REJECTED, str(broker)) for broker in rejected),
+    ]
+    faults = grouped(subjects)
+    if of_controllers := controller_fault(state, quorum):
+        faults[of_controllers] = list(map(str, silent))
     return {
-        "healthy": not (leaderless or under_replicated or damaged or silent or remote or rejected) and controller >= 0,
-        "brokers": len(alive),
+        "healthy": not any(fault.is_unhealthy for fault in faults),
+        "brokers": len(state.alive),
         "controller": controller,
-        "partitions": partitions,
-        "leaderless": leaderless,
-        "under_replicated": under_replicated,
+        "partitions": sum(len(topic.partitions) for topic in state.topics),
+        "leaderless": list(partitions.names(Fault.LEADERLESS)),
+        "under_replicated": list(partitions.names(Fault.LAST_REPLICA, Fault.UNDER_REPLICATED)),
         "silent_controllers": silent,
         "damaged": [asdict(replica) for replica in damaged],
-        "no_eligible_leader": not_eligible,
+        "no_eligible_leader": [{"topic": topic, "partition": index} for topic, index in partitions.not_eligible],
         "remote_storage": [asdict(problem) for problem in remote],
-        # Mirrors do not affect "healthy", so that a rolling restart does not wait for another site.
-        "unhealthy_mirrors": [mirror._asdict() for mirror in mirror_health.unhealthy_mirrors(connection)],
+        "unhealthy_mirrors": [mirror._asdict() for mirror in mirrors],
         "rejected_logins": [{"broker": broker, "reason": reason} for broker, reason in rejected.items()],
+        "faults": [
+            {"code": fault.code, "level": fault.level.value, "subjects": faults[fault]}
+            for fault in Fault
+            if fault in faults
+        ],
     }
 
 
-def _without_balancer_copies(connection: Connection, admin: Admin, names: list[str]) -> list[str]:
-    """Filter a list of under-replicated partitions, ignoring the replicas that the balancer is still adding.
-
-    The metadata is read again, because a move may have finished since `names` was computed.
-    """
+def _partition_health(connection: Connection, admin: Admin, state: ClusterState) -> PartitionHealth:
+    """Judge the partitions. If some lack replicas, ask the balancer which replicas it is still adding."""
+    first = partition_health(state)
+    if state.controller < 0 or not first.names(Fault.LAST_REPLICA, Fault.UNDER_REPLICATED):
+        return first
+    # A move may begin or end meanwhile. So read the metadata again, and keep only the faults that both readings show.
     copies = read_copies(connection)
-    lagging = {
-        f"{topic.name}-{part.id}"
-        for topic in admin.topics()
-        for part in topic.partitions
-        if lagging_replicas((topic.name, part.id), part.replicas, part.isr, copies)
-    }
-    return [name for name in names if name in lagging]
+    second = partition_health(replace(state, topics=tuple(admin.topics())), copies)
+    lasting = {key: fault for key, fault in first.faults.items() if key in second.faults or fault is Fault.LEADERLESS}
+    return replace(first, faults=lasting)
 
 
 def _controller_label(controller: int) -> str:
@@ -297,3 +303,6 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
         yield f"  under-replicated: {name}"
     for id in item["silent_controllers"]:
         yield f"  no contact to controller {id}"
+    for fault in item["faults"]:
+        if fault["code"] in (Fault.DISK_FAILED.code, Fault.DISK_FULL.code):
+            yield from (f"  {text}" for text in fault["subjects"])

@@ -9,6 +9,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import closing
+from functools import partial
 from typing import Any, NamedTuple
 
 from confluent_kafka import KafkaException, TopicPartition
@@ -18,15 +19,29 @@ from moldau.cli.diagnostics.doctor_balancer import balancer
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.cli.diagnostics.doctor_settings import static_settings
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
-from moldau.client.admin.quorum import QuorumNodeInfo, quorum
+from moldau.client.admin.log_dirs import (
+    LogDirDescription,
+    registered_log_directories,
+)
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.admin.quorum import QuorumInfo, visible_quorum
+from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.admin.transactions import HANGING_MS, find_hanging
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
+from moldau.client.diagnostics.cluster_health import (
+    Fault,
+    Level,
+    controller_fault,
+    disk_fault,
+    disk_text,
+    partition_health,
+    remote_fault,
+    spare_voters,
+)
 from moldau.client.diagnostics.connectivity import (
     PROBE_TIMEOUT_S,
     REJECTED_LOGIN_HINT,
-    check_log_dirs,
     connect,
     rejected_logins,
     tls_problem,
@@ -42,6 +57,7 @@ from moldau.client.diagnostics.replica_health import (
 from moldau.client.errors import Unreachable, error_text
 from moldau.client.groups.group_admin import find_share_group, share_groups
 from moldau.client.groups.in_flight import BLOCKED_HINT, records_in_flight
+from moldau.client.model import BrokerNode, PartitionInfo, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.placement.config import ENABLE
@@ -50,10 +66,14 @@ from moldau.worker.listener import is_loopback
 
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
-# A voter that is silent for this long is reported. A healthy one fetches at least twice a second.
-VOTER_SILENT_MS = 10_000
 GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"
+_STATUSES = {
+    Level.NOTICE: CheckStatus.OK,
+    Level.WARNING: CheckStatus.WARN,
+    Level.URGENT: CheckStatus.WARN,
+    Level.FAILURE: CheckStatus.FAIL,
+}
 
 Dial = Callable[[str, int, float], str]
 
@@ -92,24 +112,42 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
     for node_id, reason in rejected_logins(connection).items():
-        yield CheckResult("login", CheckStatus.FAIL, f"broker {node_id}: {reason}", REJECTED_LOGIN_HINT)
-    copies = read_copies(connection) if out_of_sync(metadata.topics) else NO_COPIES
-    yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers}, copies)
-    yield from single_replicas(metadata.topics, len(brokers))
+        yield _fault("login", Fault.LOGIN_REJECTED, f"broker {node_id}: {reason}", REJECTED_LOGIN_HINT)
+    state = _cluster_state(metadata)
+    copies = read_copies(connection) if out_of_sync(state) else NO_COPIES
+    yield from partitions(state, copies)
+    yield from single_replicas(state)
     yield from damage(damaged_replicas(connection))
-    lagging = out_of_sync(metadata.topics, copies)
+    lagging = out_of_sync(state, copies)
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
     yield from remote_storage(remote_problems(connection))
     for mirror in unhealthy_mirrors(connection):
-        yield CheckResult("mirror", CheckStatus.WARN, f"{mirror.name}: {mirror.problem}", mirror.next_step)
-    yield from controllers(connection)
+        yield _fault("mirror", Fault.MIRROR, f"{mirror.name}: {mirror.problem}", mirror.next_step)
+    yield from controllers(state, visible_quorum(partial(describe_quorum, connection)))
     yield from static_settings(connection, [broker.id for broker in brokers])
     yield from balancer(connection)
     yield from dead_letters(connection)
     yield from hanging_transactions(connection)
     if write:
         yield from round_trip(connection)
+
+
+def _fault(check: str, fault: Fault, summary: str, hint: str) -> CheckResult:
+    return CheckResult(check, _STATUSES[fault.level], summary, hint, fault.code)
+
+
+def _cluster_state(metadata: Any) -> ClusterState:
+    """Convert confluent-kafka's ClusterMetadata, which is available with every kind of login."""
+    brokers = tuple(BrokerNode(broker.id, broker.host, broker.port, None) for broker in metadata.brokers.values())
+    topics = []
+    for name, topic in metadata.topics.items():
+        parts = (
+            PartitionInfo(id, part.leader, tuple(part.replicas), tuple(part.isrs))
+            for id, part in topic.partitions.items()
+        )
+        topics.append(TopicDescription(name, "", False, tuple(parts)))
+    return ClusterState(metadata.cluster_id or "", metadata.controller_id, brokers, tuple(topics))
 
 
 def protocol(connection: Connection) -> CheckResult:
@@ -169,33 +207,26 @@ def is_local(host: str) -> bool:
 # -- partitions
 
 
-def partitions(
-    topics: Any, brokers: int, running: Set[int] = frozenset(), copies: Copies = NO_COPIES
-) -> Iterator[CheckResult]:
-    """Check the health of partitions, and the replication of the group topics.
-
-    Every partition must have a leader and be in sync. The group topics must have enough replicas.
-
-    `topics` has confluent-kafka's TopicMetadata by topic name.
-    """
-    every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
-    leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
-    behind = [f"{name}-{part.id}" for name, part in every if _lagging(name, part, copies)]
-    if leaderless:
-        stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
+def partitions(state: ClusterState, copies: Copies = NO_COPIES) -> Iterator[CheckResult]:
+    """Check that every partition has a leader and is in sync, and that the group topics have enough replicas."""
+    health = partition_health(state, copies)
+    if leaderless := health.names(Fault.LEADERLESS):
         hint = "start the brokers that host these partitions"
-        if stuck:
+        if stuck := health.not_eligible:
             hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
-        yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {some_of(sorted(leaderless))}", hint)
-    if behind:
+        yield _fault("partitions", Fault.LEADERLESS, f"without a leader: {some_of(sorted(leaderless))}", hint)
+    if behind := health.names(Fault.LAST_REPLICA, Fault.UNDER_REPLICATED):
+        worst = Fault.LAST_REPLICA if health.names(Fault.LAST_REPLICA) else Fault.UNDER_REPLICATED
         summary = f"replicas out of sync: {some_of(sorted(behind))}"
-        yield CheckResult("partitions", CheckStatus.WARN, summary, "check the brokers that host them")
-    if not leaderless and not behind:
-        yield CheckResult("partitions", CheckStatus.OK, f"{len(every)}, all with a leader and in sync")
+        yield _fault("partitions", worst, summary, "check the brokers that host them")
+    if not health.faults:
+        yield CheckResult("partitions", CheckStatus.OK, f"{len(state.leaders)}, all with a leader and in sync")
+    topics = {topic.name: topic for topic in state.topics}
+    brokers = len(state.brokers)
     for name, groups in GROUP_TOPICS.items():
         if name not in topics or brokers < REPLICAS_WANTED:
             continue
-        fewest = min((len(part.replicas) for part in topics[name].partitions.values()), default=REPLICAS_WANTED)
+        fewest = min((len(part.replicas) for part in topics[name].partitions), default=REPLICAS_WANTED)
         yield check_result(
             "replication",
             f"{name} has {fewest} replicas, but the cluster has {brokers} brokers",
@@ -205,11 +236,10 @@ def partitions(
         )
 
 
-def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
+def single_replicas(state: ClusterState) -> Iterator[CheckResult]:
     """Yield a warning if topics have only one replica although the cluster has several brokers."""
-    single = [
-        name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
-    ]
+    single = {name for name, part in state.partitions() if len(part.replicas) == 1}
+    brokers = len(state.brokers)
     if single and brokers > 1:
         hint = (
             "one broker failure takes their partitions offline, and one disk failure loses data: add replicas with "
@@ -226,30 +256,22 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
             "the broker copies the partition again once another replica is in sync. Without another replica, stop "
             "the broker and run `moldau log repair` to rebuild indexes (without loss) and drop damaged records"
         )
-        yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
+        yield _fault("damaged replicas", Fault.DAMAGED, some_of(sorted(map(str, replicas))), hint)
 
 
 def remote_storage(problems: Sequence[RemoteProblem]) -> Iterator[CheckResult]:
-    """Yield a check result for each problem of tiered storage.
-
-    Objects that cannot be deleted only cost money, so they are a warning. All other problems are failures.
-    """
+    """Yield a check result for each problem of tiered storage."""
     for problem in problems:
-        status = CheckStatus.WARN if problem.kind == "purge" else CheckStatus.FAIL
-        yield CheckResult("tiered storage", status, problem.summary, problem.reason)
+        yield _fault("tiered storage", remote_fault(problem), problem.summary, problem.reason)
 
 
-def _lagging(topic: str, part: Any, copies: Copies) -> set[int]:
-    return lagging_replicas((topic, part.id), part.replicas, part.isrs, copies)
-
-
-def out_of_sync(topics: Any, copies: Copies = NO_COPIES) -> dict[str, set[int]]:
+def out_of_sync(state: ClusterState, copies: Copies = NO_COPIES) -> dict[str, set[int]]:
     """Return the ids of the brokers that have an out-of-sync replica, by topic."""
-    lagging = {
-        name: {id for part in topic.partitions.values() for id in _lagging(name, part, copies)}
-        for name, topic in topics.items()
-    }
-    return {name: ids for name, ids in lagging.items() if ids}
+    lagging: dict[str, set[int]] = {}
+    for name, part in state.partitions():
+        if ids := lagging_replicas((name, part.id), part.replicas, part.isr, copies):
+            lagging.setdefault(name, set()).update(ids)
+    return lagging
 
 
 def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator[CheckResult]:
@@ -269,22 +291,20 @@ def log_dirs(connection: Connection) -> CheckResult:
     check = "log directories"
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
-        directories = log_directories(quick)
-        fenced = fenced_log_directories(quick)
+        directories, fenced = registered_log_directories(quick)
     except (MoldauError, OSError) as error:
         return CheckResult(check, CheckStatus.SKIPPED, str(error))
-    directories += [directory for of_broker in fenced.values() for directory in of_broker or ()]
-    trouble = check_log_dirs(directories)
-    if trouble is not None:
-        hint = "free disk space, delete topics, shorten retention, or move replicas away with `moldau reassign plan`"
-        return CheckResult(check, CheckStatus.FAIL, str(trouble), hint)
+    hint = "free disk space, delete topics, shorten retention, or move replicas away with `moldau reassign plan`"
+    results = [_fault(check, fault, disk_text(disk), hint) for disk in directories if (fault := disk_fault(disk))]
+    if failure := next((result for result in results if result.status is CheckStatus.FAIL), None):
+        return failure
     if fenced:
         # Warn about every fenced broker, even one with free space: its own threshold for a full disk may be higher than
         # the threshold of this check.
         states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]
         hint = "the broker is down, starting or low on space: see its log, or remove it with `moldau cluster leave`"
-        return CheckResult(check, CheckStatus.WARN, "; ".join(states), hint)
-    return CheckResult(check, CheckStatus.OK, f"{len(directories)}, all with free space")
+        return _fault(check, Fault.BROKER_DOWN, "; ".join(states), hint)
+    return results[0] if results else CheckResult(check, CheckStatus.OK, f"{len(directories)}, all with free space")
 
 
 def _free_space(directories: Sequence[LogDirDescription] | None) -> str:
@@ -294,27 +314,28 @@ def _free_space(directories: Sequence[LogDirDescription] | None) -> str:
     return f"with {max(0, min(directory.usable_bytes for directory in directories)) >> 20} MiB free"
 
 
-def controllers(connection: Connection) -> Iterator[CheckResult]:
-    """Check the metadata quorum, if the user may describe it."""
-    try:
-        state = quorum(connection.with_timeout_at_most(PROBE_TIMEOUT_S))
-    except (MoldauError, OSError) as error:
-        yield CheckResult("quorum", CheckStatus.SKIPPED, str(error))
+def controllers(state: ClusterState, quorum: QuorumInfo | None) -> Iterator[CheckResult]:
+    """Check that a controller is active, and check the voters if the user may describe the quorum."""
+    if controller_fault(state, quorum) is Fault.NO_CONTROLLER:
+        hint = "more than half of the controllers must be running"
+        yield _fault("quorum", Fault.NO_CONTROLLER, "no active controller", hint)
+    elif quorum is None:
+        yield CheckResult("quorum", CheckStatus.SKIPPED, "the cluster does not describe its quorum to this login")
     else:
-        yield from voters(state.replicas)
+        yield from voters(quorum)
 
 
-def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
+def voters(quorum: QuorumInfo) -> Iterator[CheckResult]:
     """Check how many controller failures the quorum tolerates. Skip a cluster with a single controller."""
-    members = [replica for replica in replicas if replica.role != "observer"]
+    members = quorum.voters
     if len(members) < 2:
         return
-    silent = [str(node.id) for node in members if node.role == "voter" and not 0 <= node.silent_ms <= VOTER_SILENT_MS]
-    spare = max(0, (len(members) - 1) // 2 - len(silent))
+    silent = list(map(str, quorum.silent_voters))
+    spare = spare_voters(quorum)
     text = f"{len(members)} voters, of which {spare or 'none'} may {'still ' if silent else ''}fail"
     if silent:
         hint = "start that voter, or remove it with `moldau cluster leave`"
-        yield CheckResult("quorum", CheckStatus.WARN, f"{text}: voter {', '.join(silent)} does not fetch", hint)
+        yield _fault("quorum", Fault.SILENT_CONTROLLER, f"{text}: voter {', '.join(silent)} does not fetch", hint)
     else:
         hint = (
             "the cluster stops if either voter fails: add a third voter with "

@@ -19,15 +19,17 @@ class CheckStatus(Enum):
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """The result of one check: `found` is what was observed, `hint` the suggested fix."""
+    """The result of one check: `found` is what was observed, `hint` the suggested fix, `code` a cluster's fault."""
 
     check: str
     status: CheckStatus
     found: str
     hint: str = ""
+    code: str = ""
 
     def row(self) -> dict[str, Any]:
-        return {"check": self.check, "status": self.status.value, "found": self.found, "hint": self.hint or None}
+        row = {"check": self.check, "status": self.status.value, "found": self.found, "hint": self.hint or None}
+        return {**row, "code": self.code} if self.code else row
 
 
 def check_result(check: str, summary: str, problem: CheckStatus | None, hint: str) -> CheckResult:

@@ -71,6 +71,15 @@ def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescr
     return directories
 
 
+def registered_log_directories(
+    connection: Connection,
+) -> tuple[list[LogDirDescription], dict[int, list[LogDirDescription] | None]]:
+    """Return the log directories of all registered brokers, and separately the result of `fenced_log_directories`."""
+    running = log_directories(connection)
+    fenced = fenced_log_directories(connection)
+    return running + [directory for of_broker in fenced.values() for directory in of_broker or ()], fenced
+
+
 def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
     return directories_in(node_id, describe_log_dirs(brokers.node(node_id)))
 

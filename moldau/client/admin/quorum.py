@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from moldau.client.admin.features import describe_features
 from moldau.client.admin.metadata import describe_cluster
 from moldau.client.config import Connection
-from moldau.client.errors import checked
+from moldau.client.errors import Unreachable, checked
 from moldau.client.model import Address
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.ids import uuid_from_text, uuid_text
 from moldau.core.protocol.messages.describe_quorum import (
     AskedPartition,
@@ -57,6 +58,24 @@ class QuorumInfo:
     def silent_voters(self) -> list[int]:
         """The ids of the voters that have not fetched from the leader recently."""
         return [voter.id for voter in self.voters if not 0 <= voter.silent_ms <= SILENT_MS]
+
+
+LEADERLESS = QuorumInfo(-1, -1, -1, ())
+
+
+def visible_quorum(read: Callable[[], QuorumInfo]) -> QuorumInfo | None:
+    """Return the result of `read`, or None if the cluster, the login or the user's rights do not allow the request.
+
+    If no controller responds, return LEADERLESS, because no broker can describe a quorum that has no leader.
+    """
+    try:
+        return read()
+    except KafkaError as error:
+        return LEADERLESS if error.code in NO_CONTROLLER else None
+    except (Unreachable, OSError):
+        return LEADERLESS
+    except MoldauError:
+        return None
 
 
 def quorum(connection: Connection) -> QuorumInfo:

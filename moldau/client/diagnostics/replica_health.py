@@ -1,4 +1,4 @@
-"""Finds damaged replicas and compacted topics for `moldau cluster health` and `moldau doctor`.
+"""Finds damaged replicas and compacted topics for the health checks of a cluster.
 
 The lookups are best effort. A broker that does not respond, or that denies the request, is skipped.
 """
@@ -33,12 +33,18 @@ class DamagedReplica:
 
 def damaged_replicas(connection: Connection) -> list[DamagedReplica]:
     """Return the damaged replicas of all running brokers. Apache Kafka reports none."""
-    damaged: list[DamagedReplica] = []
     with suppress(MoldauError, OSError), _brokers(connection) as brokers:
-        for node_id in sorted(brokers.nodes()):
-            with suppress(MoldauError, OSError):
-                for setting in describe_broker_configs(brokers, node_id, [DAMAGED_REPLICAS]):
-                    damaged += [DamagedReplica(node_id, **entry) for entry in json.loads(setting.value or "[]")]
+        return damaged_on(brokers)
+    return []
+
+
+def damaged_on(brokers: BrokerPool) -> list[DamagedReplica]:
+    """Return the damaged replicas that the brokers of a pool report."""
+    damaged: list[DamagedReplica] = []
+    for node_id in sorted(brokers.nodes()):
+        with suppress(MoldauError, OSError):
+            for setting in describe_broker_configs(brokers, node_id, [DAMAGED_REPLICAS]):
+                damaged += [DamagedReplica(node_id, **entry) for entry in json.loads(setting.value or "[]")]
     return damaged
 
 

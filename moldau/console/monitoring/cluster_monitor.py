@@ -10,16 +10,18 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 
 from moldau.client.admin.log_dirs import LogDirDescription, directories_in, log_dirs_response
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.admin.offsets import partition_offsets
-from moldau.client.admin.quorum import QuorumInfo, quorum_state
+from moldau.client.admin.quorum import LEADERLESS, QuorumInfo, quorum_state, visible_quorum
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
 from moldau.client.diagnostics.mirror_health import may_see_mirrors, mirror_documents
 from moldau.client.diagnostics.remote_health import RemoteProblem, grouped_problems
-from moldau.client.errors import Unreachable, UnsupportedApi
+from moldau.client.diagnostics.replica_health import DamagedReplica, damaged_on
+from moldau.client.errors import Unreachable
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag, LagReader
@@ -68,6 +70,8 @@ class ClusterSnapshot:
     in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # by share group name
     remote_problems: tuple[RemoteProblem, ...] = ()
     mirrors: tuple[Mapping[str, Any], ...] = ()  # the status documents, if the user may see mirrors
+    damaged: tuple[DamagedReplica, ...] = ()
+    is_leaderless: bool = False  # whether `quorum` is None because no controller is active
 
     @property
     def records_per_s(self) -> float:
@@ -93,6 +97,7 @@ class ClusterMonitor:
         self._directories: tuple[LogDirDescription, ...] | None = None
         self._remote_problems: tuple[RemoteProblem, ...] = ()
         self._quorum: QuorumInfo | None = None
+        self._damaged: tuple[DamagedReplica, ...] = ()
         self._looked_at = 0.0
         self._took_s = 0.0
         self.groups = Trends(2)  # lag in records and in seconds
@@ -116,25 +121,28 @@ class ClusterMonitor:
             lag = self._lag.read(brokers, state.leaders, groups.groups, int(began_s * 1000), state.topics)
             internal = frozenset(all_internal_topics(state.topics, groups.groups))
             rates = self._rates(brokers, state, began_s)
+            sees_configs = may_see_mirrors(state, in_tenant=self._in_tenant)  # damage needs the same right
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
                 self._directories, self._remote_problems = _storage(brokers)
                 # Do not ask for the quorum as a tenant's user. The request would be denied and written to the audit
                 # log.
-                self._quorum = None if self._in_tenant else _quorum(brokers)
-            sees_mirrors = may_see_mirrors(state, in_tenant=self._in_tenant)
+                self._quorum = None if self._in_tenant else visible_quorum(partial(quorum_state, brokers))
+                self._damaged = tuple(damaged_on(brokers)) if sees_configs else ()
             snapshot = ClusterSnapshot(
                 int(began_s * 1000),
                 state,
                 lag,
                 groups.silent,
                 self._directories,
-                self._quorum,
+                None if self._quorum is LEADERLESS else self._quorum,
                 tuple(rates),
                 internal,
                 groups.in_flight,
                 self._remote_problems,
-                tuple(mirror_documents(brokers)) if sees_mirrors else (),
+                tuple(mirror_documents(brokers)) if sees_configs else (),
+                self._damaged,
+                is_leaderless=self._quorum is LEADERLESS,
             )
             self._remember(snapshot, began_s)
             self._looked_at = self._now()
@@ -186,14 +194,6 @@ def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None,
         log_dir for node_id, response in responses.items() for log_dir in directories_in(node_id, response.results)
     )
     return tuple(directories), tuple(grouped_problems(responses))
-
-
-def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
-    """Return the state of the metadata quorum, or None if it cannot be read."""
-    try:
-        return quorum_state(brokers)
-    except (KafkaError, UnsupportedApi, Unreachable):
-        return None
 
 
 def monitor_of(login: ClusterLogin) -> ClusterMonitor:

@@ -12,12 +12,21 @@ from enum import IntEnum
 
 from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.metadata import ClusterState
-from moldau.client.admin.quorum import QuorumInfo
+from moldau.client.admin.quorum import LEADERLESS, QuorumInfo
 from moldau.client.connect_rest import ConnectorStatus
-from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of, lagging_replicas
-from moldau.client.diagnostics.connectivity import FULL_BYTES
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of
+from moldau.client.diagnostics.cluster_health import (
+    Fault,
+    Level,
+    controller_fault,
+    disk_fault,
+    partition_health,
+    remote_fault,
+    spare_voters,
+)
 from moldau.client.diagnostics.mirror_health import unhealthy_among
 from moldau.client.diagnostics.remote_health import RemoteProblem
+from moldau.client.diagnostics.replica_health import DamagedReplica
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
 from moldau.client.pipeline.discovery import reads_only_copies
@@ -29,7 +38,6 @@ from moldau.core.base.quantities import count_text
 from moldau.core.placement.status import BalancerStatus
 
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
-DISK_LOW = 0.1  # the free fraction of a disk below which there is a warning
 DISK_SOON_S = 86_400.0
 DISK_TREND_S = 1800.0  # disk trends cover this long, so that briefly copying a replica causes no alarm
 
@@ -53,6 +61,10 @@ class HealthFinding:
     query: Mapping[str, str] = field(default_factory=dict)
 
 
+def _severity(fault: Fault) -> Severity:
+    return Severity.PROBLEM if fault.level in (Level.URGENT, Level.FAILURE) else Severity.WARNING
+
+
 def findings(
     seen: ClusterSnapshot, lags: Trends, disks: Trends, balancer: BalancerStatus | None = None, blocked: Names = ()
 ) -> list[HealthFinding]:
@@ -65,7 +77,8 @@ def findings(
     results = [
         *partition_findings(seen.state, copies_of(balancer)),
         *balancer_findings(balancer),
-        *quorum_findings(seen.quorum),
+        *quorum_findings(seen.state, LEADERLESS if seen.is_leaderless else seen.quorum),
+        *damage_findings(seen.damaged),
         *disk_findings(seen.directories or (), disks),
         *remote_findings(seen.remote_problems),
         *group_findings(groups, lags, seen.at_ms, blocked),
@@ -74,7 +87,7 @@ def findings(
     for mirror in unhealthy_among(seen.mirrors):
         text = f"Mirror {mirror.name}: {mirror.problem}".replace("`", "")
         results.append(
-            HealthFinding(Severity.PROBLEM, text, f"Next: {mirror.next_step}.".replace("`", ""), ("mirrors",))
+            HealthFinding(_severity(Fault.MIRROR), text, f"Next: {mirror.next_step}.".replace("`", ""), ("mirrors",))
         )
     for broker, why in seen.silent.items():
         text = f"Groups of broker {broker} are not shown: {why}"
@@ -83,39 +96,42 @@ def findings(
 
 
 def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Iterator[HealthFinding]:
-    """Yield findings for brokers that are down, offline or under-replicated partitions, and a missing controller."""
-    offline: dict[str, str] = {}  # maps each offline partition to its topic
-    last: dict[str, str] = {}
-    behind: dict[str, str] = {}
-    for topic, part in state.partitions():
-        name = f"{topic}-{part.id}"
-        if part.leader not in state.alive:
-            offline[name] = topic
-        elif len(part.isr) < len(part.replicas) and lagging_replicas((topic, part.id), part.replicas, part.isr, copies):
-            (last if len(part.isr) == 1 else behind)[name] = topic
+    """Yield findings for brokers that are down, and for offline or under-replicated partitions."""
+    health = partition_health(state, copies)
+    offline = health.names(Fault.LEADERLESS)
+    last = health.names(Fault.LAST_REPLICA)
+    behind = health.names(Fault.UNDER_REPLICATED)
     missing = sorted(state.missing)
     who = f"broker{'' if len(missing) == 1 else 's'} {', '.join(map(str, missing))}"
     if missing:
         step = f"Start {who} again, or reassign the partitions to other brokers."
         text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} down"
-        yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
+        yield HealthFinding(_severity(Fault.BROKER_DOWN), text, step, ("brokers",))
     if offline:
         step = f"Start {who} to bring them back." if missing else "Check the log directories of their brokers."
         text = f"{count_text(len(offline), 'offline partition')}: {some_of(list(offline))}"
-        yield HealthFinding(Severity.PROBLEM, text, step, *_topic(offline))
+        yield HealthFinding(_severity(Fault.LEADERLESS), text, step, *_topic(offline))
     catching_up = "If it persists, check the disks and network of their brokers."
     if missing:
         catching_up = f"They catch up once {who} is back."
     if last:
         text = f"{count_text(len(last), 'partition')} with only one in-sync replica: {some_of(list(last))}"
         step = f"Do not stop that replica's broker now: records would be unavailable or lost. {catching_up}"
-        yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
+        yield HealthFinding(_severity(Fault.LAST_REPLICA), text, step, *_topic(last))
     if behind:
         text = f"{count_text(len(behind), 'under-replicated partition')}: {some_of(list(behind))}"
-        yield HealthFinding(Severity.WARNING, text, catching_up, *_topic(behind))
-    if state.controller not in state.alive:
-        step = "Start the controllers again: topics, settings and users cannot be changed without them."
-        yield HealthFinding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
+        yield HealthFinding(_severity(Fault.UNDER_REPLICATED), text, catching_up, *_topic(behind))
+
+
+def damage_findings(replicas: Collection[DamagedReplica]) -> Iterator[HealthFinding]:
+    """Yield a finding if replicas have damaged or missing segments."""
+    if replicas:
+        topics = {str(replica): replica.topic for replica in replicas}
+        text = f"{count_text(len(replicas), 'damaged replica')}: {some_of(sorted(topics))}"
+        step = (
+            "It is copied again once another replica is in sync. Otherwise stop its broker, and run moldau log repair."
+        )
+        yield HealthFinding(_severity(Fault.DAMAGED), text, step, *_topic(topics))
 
 
 def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
@@ -132,13 +148,16 @@ def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
         yield HealthFinding(Severity.WARNING, text, f"{first[:1].upper()}{first[1:]}.", page)
 
 
-def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
-    """Yield a finding if some controllers have not fetched from the quorum's leader recently."""
-    if quorum and (silent := quorum.silent_voters):
-        spare = len(quorum.voters) - len(silent) - (len(quorum.voters) // 2 + 1)
-        ids = ", ".join(map(str, silent))
-        step = "If one more fails, metadata cannot be changed." if spare == 0 else "Start it again."
-        yield HealthFinding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
+def quorum_findings(state: ClusterState, quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
+    """Yield a finding if no controller is active, or if some have not fetched from the quorum's leader recently."""
+    fault = controller_fault(state, quorum)
+    if fault is Fault.NO_CONTROLLER:
+        step = "Start the controllers again: topics, settings and users cannot be changed without them."
+        yield HealthFinding(_severity(fault), "The cluster has no active controller", step, ("brokers",))
+    elif fault and quorum:
+        ids = ", ".join(map(str, quorum.silent_voters))
+        step = "Start it again." if spare_voters(quorum) else "If one more fails, metadata cannot be changed."
+        yield HealthFinding(_severity(fault), f"No contact to controller {ids}", step, ("brokers",))
 
 
 def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> Iterator[HealthFinding]:
@@ -147,29 +166,30 @@ def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> I
         where = f"{disk.path} of broker {disk.broker}"
         page = ("brokers", "show"), {"id": str(disk.broker)}
         room = "Free disk space, delete topics or shorten their retention."
-        if disk.error:
+        fault = disk_fault(disk)
+        if fault is Fault.DISK_FAILED:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
             text = f"Log directory {where} has failed: {ErrorCode(disk.error).name}"
-            yield HealthFinding(Severity.PROBLEM, text, step, *page)
+            yield HealthFinding(_severity(fault), text, step, *page)
             continue
         if disk.usable_bytes < 0:
             continue  # the broker does not report its free space
         change = trends.of(disk_name(disk)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
         full_s = disk.usable_bytes / -change if change is not None and change < -1 else math.inf
-        if disk.usable_bytes < FULL_BYTES:
-            yield HealthFinding(Severity.PROBLEM, f"The disk of {where} is full", room, *page)
+        if fault is Fault.DISK_FULL:
+            yield HealthFinding(_severity(fault), f"The disk of {where} is full", room, *page)
         elif full_s < DISK_SOON_S and disk.usable_bytes < 0.5 * disk.total_bytes:
             text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
             yield HealthFinding(Severity.PROBLEM, text, room, *page)
-        elif disk.usable_bytes < DISK_LOW * disk.total_bytes:
+        elif fault is Fault.DISK_LOW:
             text = f"The disk of {where} has {100 * disk.usable_bytes // disk.total_bytes} % left"
-            yield HealthFinding(Severity.WARNING, text, room, *page)
+            yield HealthFinding(_severity(fault), text, room, *page)
 
 
 def remote_findings(problems: Iterable[RemoteProblem]) -> Iterator[HealthFinding]:
     """Yield a finding for each problem of tiered storage. The broker's message says what to do."""
     for problem in problems:
-        severity = Severity.WARNING if problem.kind == "purge" else Severity.PROBLEM
+        severity = _severity(remote_fault(problem))
         topics = {partition: partition.rpartition("-")[0] for partition in problem.partitions}
         step = problem.reason.replace("`", "")
         yield HealthFinding(

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import json
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from moldau.cli.cluster import cluster as commands
 from moldau.cli.common.errors import Exit
+from moldau.cli.diagnostics import doctor_cluster
 from moldau.cli.main import run
 from moldau.client.admin.features import ApiVersionRange
 from moldau.client.admin.log_dirs import LogDirDescription
-from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.admin.quorum import LEADERLESS, QuorumInfo, QuorumNodeInfo
 from moldau.client.diagnostics import mirror_health, remote_health, replica_health
 from moldau.client.errors import LoginFailed, NotListening
 from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot
+from moldau.console.monitoring.findings import findings
+from moldau.console.monitoring.trends import Trends
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.cli.fake_cluster import FakeCluster
 
@@ -34,6 +40,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     monkeypatch.setattr(remote_health, "remote_problems", lambda _: [])
     monkeypatch.setattr(commands, "read_copies", lambda _: {})
     monkeypatch.setattr(commands, "rejected_logins", lambda _: {})
+    monkeypatch.setattr(commands, "registered_log_directories", lambda _: ([], {}))
     return made
 
 
@@ -116,6 +123,45 @@ def test_a_controller_that_is_gone_is_not_healthy(
 
     monkeypatch.setattr(commands, "describe_quorum", refused)
     assert run(["cluster", "health"]) == Exit.OK
+
+
+@pytest.mark.parametrize(
+    ("facts", "code", "is_healthy", "of_doctor", "of_console"),
+    [
+        ({"quorum": quorum_of(0, 0, 7000)}, "silent_controller", False, "warn", "WARNING"),
+        ({"quorum": LEADERLESS}, "no_controller", False, "fail", "PROBLEM"),
+        ({"partition": PartitionInfo(0, -1, (1, 2), ())}, "leaderless", False, "fail", "PROBLEM"),
+        ({"partition": PartitionInfo(0, 1, (1, 2), (1,))}, "last_replica", False, "warn", "PROBLEM"),
+        ({"damaged": (replica_health.DamagedReplica(1, "t", 0, "a gap"),)}, "damaged", False, "fail", "PROBLEM"),
+        ({"free": 5}, "disk_full", False, "fail", "PROBLEM"),
+        ({"free": 1 << 30}, "disk_low", True, "ok", "WARNING"),
+    ],
+)
+def test_health_doctor_and_the_console_see_the_same_fault(
+    cluster, capsys, monkeypatch, facts, code, is_healthy, of_doctor, of_console
+) -> None:
+    quorum = facts.get("quorum", quorum_of(0))
+    damaged = facts.get("damaged", ())
+    disks = (LogDirDescription(1, "/data", 0, 1, 1, 1 << 40, facts.get("free", 1 << 39)),)
+    if "partition" in facts:
+        cluster.held["t"] = topic(facts["partition"])
+    state = ClusterState("", 1, tuple(cluster.description().brokers), (cluster.held["t"],))
+    monkeypatch.setattr(commands, "describe_quorum", lambda _: quorum)
+    monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: damaged)
+    for module in (commands, doctor_cluster):
+        monkeypatch.setattr(module, "registered_log_directories", lambda _: (disks, {}))
+
+    assert (run(["cluster", "health", "--output", "json"]) == Exit.OK) == is_healthy
+    assert [fault["code"] for fault in json.loads(capsys.readouterr().out)["faults"]] == [code]
+    results = [
+        *doctor_cluster.partitions(state),
+        *doctor_cluster.controllers(state, quorum),
+        *doctor_cluster.damage(damaged),
+        doctor_cluster.log_dirs(Mock()),
+    ]
+    assert [(result.row()["code"], result.status.value) for result in results if result.code] == [(code, of_doctor)]
+    snapshot = ClusterSnapshot(0, state, {}, {}, disks, quorum, (), damaged=damaged)
+    assert [finding.severity.name for finding in findings(snapshot, Trends(2), Trends(1))] == [of_console]
 
 
 def test_exit_when_healthy_ends_the_watch_once_the_cluster_is_healthy(

@@ -24,7 +24,7 @@ from moldau.cli.diagnostics.doctor_cluster import (
 )
 from moldau.cli.diagnostics.doctor_findings import CheckStatus
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.quorum import QuorumNodeInfo, nodes
+from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo, nodes
 from moldau.client.config import Connection
 from moldau.core.base.errors import some_of
 from moldau.core.base.files import OsFiles
@@ -136,25 +136,32 @@ def topic(*parts: tuple[int, list[int], list[int]]) -> Any:
     return SimpleNamespace(partitions=found)
 
 
+def state(topics: dict[str, Any], *running: int) -> Any:
+    brokers = {id: SimpleNamespace(id=id, host="", port=0) for id in running}
+    return doctor_cluster._cluster_state(
+        SimpleNamespace(cluster_id="", controller_id=1, brokers=brokers, topics=topics)
+    )
+
+
 def test_an_unclean_election_is_named_where_a_replica_runs() -> None:
     topics = {"t": topic((-1, [1, 2], [1]))}
-    assert "`moldau cluster elect --unclean --topic t --partition 0`" in next(partitions(topics, 1, {2})).hint
-    assert "unclean" not in next(partitions(topics, 1, {3})).hint
+    assert "`moldau cluster elect --unclean --topic t --partition 0`" in next(partitions(state(topics, 2))).hint
+    assert "unclean" not in next(partitions(state(topics, 3))).hint
 
 
 def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
     topics = {"single": topic((1, [1], [1])), "safe": topic((1, [1, 2], [1, 2]))}
-    (found,) = doctor_cluster.single_replicas(topics, 2)
+    (found,) = doctor_cluster.single_replicas(state(topics, 1, 2))
     assert (found.status, found.found) == (
         CheckStatus.WARN,
         "topics with one replica in a cluster of 2 brokers: single",
     )
-    assert list(doctor_cluster.single_replicas(topics, 1)) == []
+    assert list(doctor_cluster.single_replicas(state(topics, 1))) == []
 
 
 def test_compaction_that_waits_for_a_replica_is_a_warning() -> None:
     topics = {"table": topic((1, [1, 2], [1])), "events": topic((1, [1, 3], [1])), "fine": topic((1, [1], [1]))}
-    lagging = doctor_cluster.out_of_sync(topics)
+    lagging = doctor_cluster.out_of_sync(state(topics, 1))
     assert lagging == {"table": {2}, "events": {3}}
     (found,) = doctor_cluster.compaction(lagging, {"table"})
     assert found.status is CheckStatus.WARN
@@ -164,12 +171,12 @@ def test_compaction_that_waits_for_a_replica_is_a_warning() -> None:
 
 
 def test_leaderless_and_under_replicated_partitions_are_reported() -> None:
-    (fine,) = partitions({"t": topic((1, [1], [1]))}, 1)
+    (fine,) = partitions(state({"t": topic((1, [1], [1]))}, 1))
     assert (fine.status, fine.found) == (CheckStatus.OK, "1, all with a leader and in sync")
-    leaderless, behind = partitions({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 2)
+    leaderless, behind = partitions(state({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 1, 2))
     assert (leaderless.status, leaderless.found) == (CheckStatus.FAIL, "without a leader: t-0")
     assert (behind.status, behind.found) == (CheckStatus.WARN, "replicas out of sync: t-1")
-    *_, replication = partitions({"__consumer_offsets": topic((1, [1], [1]))}, 3)
+    *_, replication = partitions(state({"__consumer_offsets": topic((1, [1], [1]))}, 1, 2, 3))
     assert (replication.check, replication.status) == ("replication", CheckStatus.WARN)
 
 
@@ -244,10 +251,14 @@ def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -
 def test_a_quorum_that_tolerates_no_failure_is_reported(silent_ms: list[int], expected: list[object]) -> None:
     replicas = [QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(9, "", "observer", 9, 0)]
     replicas += [QuorumNodeInfo(id, "", "voter", 9, 0, ms) for id, ms in enumerate(silent_ms, 2)]
-    assert [(result.status, result.found) for result in doctor_cluster.voters(replicas)] == expected
+    assert [
+        (result.status, result.found) for result in doctor_cluster.voters(QuorumInfo(1, 1, 9, tuple(replicas)))
+    ] == expected
 
 
 def test_the_hint_for_two_voters_adds_a_third_in_one_step() -> None:
-    (result,) = doctor_cluster.voters([QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(2, "", "voter", 9, 0, 5)])
+    (result,) = doctor_cluster.voters(
+        QuorumInfo(1, 1, 9, (QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(2, "", "voter", 9, 0, 5)))
+    )
     assert "`moldau serve --join " in result.hint
     assert "--listener CONTROLLER://" in result.hint

@@ -140,6 +140,7 @@ def test_each_part_gets_the_addresses_of_the_others(ports):
         "health-timeout": ["120.0"],
     }
     assert platform.specs["services.load"].environment == {
+        "MOLDAU_FEEDS_DIR": str(platform.file.state.absolute() / "status/feeds"),
         "MOLDAU_CONNECT": platform.specs["connect"].url,
         "MOLDAU_BOOTSTRAP": addresses["bootstrap"],
         "MOLDAU_REGISTRY": addresses["registry"],

@@ -210,16 +210,20 @@ def test_a_second_platform_names_the_process_of_the_first(tmp_path, monkeypatch)
         assert (tmp_path / "addresses.json").exists()
 
 
-async def test_a_part_that_cannot_start_hides_no_health(platform, capsys):
+def test_a_part_that_cannot_start_hides_no_health(platform, capsys):
     platform.file.write_text(f'{BROKER}{PROGRAM}[up]\n"health.timeout.ms" = 1000\n')
     platform.script("streams.errors", stuck="wrong password")
     blocked = PartHealth(Health.BLOCKED, 0, "it stands still", HealthCode.NO_PROGRESS)
     program = PipelineNode(NodeKind.PROGRAM, "errors", NodeState.UNREACHABLE, health=blocked)
     platform.graph = PipelineGraph((program, PipelineNode(NodeKind.MIRROR, "east", health=blocked)))
-    async with platform.running():
-        await platform.shows("wrong password")
-        await platform.shows("mirror east is blocked")
-        assert await asyncio.to_thread(run, ["status", "--output", "json"]) == Exit.CHECK_FAILED
+
+    async def scenario():
+        async with platform.running():
+            await platform.shows("wrong password")
+            await platform.shows("mirror east is blocked")
+            assert await asyncio.to_thread(run, ["status", "--output", "json"]) == Exit.CHECK_FAILED
+
+    asyncio.run(scenario())
     parts = {row["part"]: row for row in json.loads(capsys.readouterr().out)["parts"]}
     assert parts["streams.errors"]["last_error"] == "its last output: wrong password"
     assert parts["mirrors.east"]["health_code"] == "no_progress"

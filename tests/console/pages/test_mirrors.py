@@ -56,7 +56,7 @@ def test_the_console_shows_the_problem_and_marks_the_topic(second_site):
         page = web.get("/mirrors").text
         assert all(text in page for text in (CUT_OFF, "moldau mirror promote old --force", "orders"))
         assert f"Mirror old: {CUT_OFF}" in web.get("/overview").text
-        assert "mirror:old" in web.get("/map").text
+        assert CUT_OFF in web.get("/map").text
         assert "mirrored" in web.get("/topics").text
         assert "mirrored, read-only" in web.get("/topics/orders/produce").text
         assert "until its mirror is promoted" in web.post("/topics/orders/produce", {"value": "2"}).text

@@ -39,13 +39,21 @@ QUICK = {"heartbeat.interval.ms": "200"}  # a member learns of a rebalance with 
 
 class Running:
     def __init__(
-        self, connection: Connection, *, by_key: bool = False, joins: bool = False, keep_state: bool = False
+        self,
+        connection: Connection,
+        *,
+        by_key: bool = False,
+        joins: bool = False,
+        keep_state: bool = False,
+        copies: bool = False,
     ) -> None:
         self.app = App("test")
         words = self.app.stream("words", value=str)
         if joins:
             words = words.join(self.app.table("lengths", value=int), on="value", prefix="length_")
         (words.group_by_key() if by_key else words.group_by("value")).aggregate("counts", n=count())
+        if copies:
+            self.app.table("lengths", value=int).to("copies")
         self.stopping = ShutdownFlag()
         edits = EditPolicy.of_call(rebuild=False, keep_state=keep_state)
         self.worker = StreamWorker(self.app.plan(), connection, self.stopping, edits=edits)
@@ -149,10 +157,6 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
 
             wait_until(has_settled)
             assert (len(first.tasks), len(second.tasks)) == (8, 0)
-            spare, working = (ProgramStatus(process.worker, None) for process in (second, first))
-            wait_until(lambda: spare.report().consistency and working.report().consistency)
-            assert spare.report().consistency.guarantee is Guarantee.OFFSETS
-            assert not weakest_consistency([spare.report(), working.report()]).is_spare
             early_work = Mock()
             monkeypatch.setattr(second.worker.session, "work_for_an_interval", early_work)
             monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
@@ -161,6 +165,27 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
             wait_until(lambda: second.total == 200)
         early_work.assert_not_called()
         assert first.failures == second.failures == []
+
+
+@pytest.mark.slow
+def test_a_spare_names_its_guarantee_without_weakening_the_programs(tmp_path: Path) -> None:
+    with small_broker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides=QUICK | {"moldau.consistent": "true"})
+        for topic in ("words", "lengths", "copies"):
+            make_topic(address, topic, 2)
+        with running(connection, copies=True) as first, running(connection, copies=True) as second:
+            statuses = [ProgramStatus(process.worker, None) for process in (first, second)]
+            reports = {}
+
+            def has_both_roles() -> bool:
+                current = (status.report() for status in statuses)
+                reports.update((report.consistency.is_spare, report) for report in current if report.consistency)
+                return len(reports) == 2
+
+            wait_until(has_both_roles, state=lambda: (reports, first.failures))
+    assert reports[True].consistency.guarantee is Guarantee.OFFSETS
+    assert weakest_consistency([reports[True], reports[False]]) == reports[False].consistency
 
 
 @pytest.mark.slow
