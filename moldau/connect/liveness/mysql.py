@@ -25,7 +25,7 @@ AND COALESCE(STATE, '') NOT IN ('Sending to client', 'Writing to net')
 """
 
 
-class WatchedConnection(pymysql.Connection):  # type: ignore[type-arg]
+class WatchedConnection(pymysql.Connection):
     """A connection with TCP keepalive and a watch for silence. Create it with `defer_connect`."""
 
     _sock: Any
@@ -44,7 +44,7 @@ class WatchedConnection(pymysql.Connection):  # type: ignore[type-arg]
         with suppress(pymysql.Error), self.cursor() as cursor:  # a server that only imitates MySQL may reject this
             cursor.execute(_IDENTITY)
             id, *session.server = cursor.fetchone()
-            if int(id) == self.thread_id():
+            if int(id) == self.thread_id():  # type: ignore[no-untyped-call]
                 session.id = int(id)
 
     def query(self, sql: Any, unbuffered: bool = False) -> int:
@@ -98,7 +98,7 @@ class _Session:
         self.server: list[Any] = []
         self._connection = weakref.ref(connection)
         self._probe: dict[str, Any] = {**arguments, **_PROBE}
-        self._tls = getattr(connection, "ctx", None)
+        self._tls = getattr(connection, "ctx", None)  # it has the allowed versions of TLS
 
     @property
     def is_closed(self) -> bool:
@@ -113,7 +113,7 @@ class _Session:
         """Look the session up in the process list. Behind a proxy, any working session may be this one."""
         try:
             with pymysql.connect(**self._probe) as probe, probe.cursor() as cursor:
-                probe.ctx = self._tls  # it has the allowed versions of TLS
+                probe.ctx = self._tls  # type: ignore[attr-defined]
                 probe.connect()
                 cursor.execute(_IDENTITY)
                 [(_, *server)] = cursor.fetchall()

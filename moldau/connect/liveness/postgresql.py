@@ -28,11 +28,27 @@ AND pid <> pg_backend_pid() AND coalesce(wait_event_type, '') NOT IN ('Client', 
 """
 
 
-def connect_watched(*, autocommit: bool = False, **arguments: Any) -> psycopg.Connection[Any]:
-    """Connect like `psycopg.connect`, with TCP keepalive and a watch for silence."""
+class _Connection(psycopg.Connection[Any]):
+    """A connection that shows when the driver waits. A sink may leave a COPY open while it prepares more rows."""
+
+    is_waiting = False
+
+    def wait(self, *arguments: Any, **options: Any) -> Any:
+        self.is_waiting = True
+        try:
+            return super().wait(*arguments, **options)
+        finally:
+            self.is_waiting = False
+
+
+def connect_watched(*, autocommit: bool = False, uses_libpq: bool = False, **arguments: Any) -> psycopg.Connection[Any]:
+    """Connect like `psycopg.connect`, with TCP keepalive and a watch for silence.
+
+    Set `uses_libpq` if the caller reads results through `pgconn`. Any unfinished statement then counts as waiting.
+    """
     arguments = _KEEPALIVE | arguments
-    connection = psycopg.connect(autocommit=True, **arguments)
-    session = _Session(connection, arguments)
+    connection = _Connection.connect(autocommit=True, **arguments)
+    session = _Session(connection, arguments, uses_libpq=uses_libpq)
     server = f"PostgreSQL at {connection.info.host}:{connection.info.port}"
     watch(session, server, sends_heartbeats=bool(arguments.get("replication")))
     with suppress(psycopg.Error):  # a server that only imitates PostgreSQL may lack these functions
@@ -46,10 +62,11 @@ def connect_watched(*, autocommit: bool = False, **arguments: Any) -> psycopg.Co
 class _Session:
     """A watched connection. The watch does not keep a forgotten connection open."""
 
-    def __init__(self, connection: psycopg.Connection[Any], arguments: Mapping[str, Any]) -> None:
+    def __init__(self, connection: _Connection, arguments: Mapping[str, Any], *, uses_libpq: bool) -> None:
         self.pid: int | None = None  # None behind a pooler, which may use any of its sessions
         self.server: str | None = None
         self._connection = weakref.ref(connection)
+        self._uses_libpq = uses_libpq
         info = connection.info  # it names the chosen host, if the address lists several
         self._probe = {**arguments, **_PROBE, "host": info.host, "hostaddr": info.hostaddr or None, "port": info.port}
 
@@ -60,8 +77,10 @@ class _Session:
 
     def waiting_socket(self) -> int | None:
         connection = self._connection()
+        if connection is None or not (connection.is_waiting or self._uses_libpq):
+            return None
         with suppress(psycopg.Error):
-            if connection is not None and connection.info.transaction_status is TransactionStatus.ACTIVE:
+            if connection.info.transaction_status is TransactionStatus.ACTIVE:
                 return connection.fileno()
         return None
 

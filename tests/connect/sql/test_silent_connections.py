@@ -48,3 +48,14 @@ def test_a_streamed_result_may_pause_but_not_fall_silent(mariadb, monkeypatch):
             cursor.execute("SELECT REPEAT('x', 1000) FROM seq_1_to_100000")
             proxy.silence()
             assert isinstance(threads.submit(cursor.fetchall).exception(TIMEOUT_S), pymysql.OperationalError)
+
+
+def test_a_copy_may_stay_open_while_the_sink_prepares_rows(postgresql, monkeypatch):
+    monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
+    monkeypatch.setattr(silence_watch, "SILENCE_S", 0.5)
+    postgresql.sql("CREATE TABLE t (id int)")
+    database = connect(parse_address(postgresql.url), writes=True)
+    with closing(database), database.transaction(), database.driver.cursor().copy("COPY t FROM STDIN") as copy:
+        time.sleep(1.2)
+        copy.write_row([1])
+    assert postgresql.sql("TABLE t") == [(1,)]

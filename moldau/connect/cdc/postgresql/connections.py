@@ -78,6 +78,7 @@ class Connections:
         try:
             connection = connect_watched(
                 autocommit=True,
+                uses_libpq=True,
                 prepare_threshold=None,
                 host=settings.hostname,
                 port=settings.port,
