@@ -134,6 +134,7 @@ nav:
   - Security:
       - security/index.md
       - security/logins.md
+      - security/sso.md
       - security/rights.md
       - security/audit.md
       - security/clients.md

@@ -170,7 +170,7 @@ python_packages() {
     test)
         say "Moldau and the packages of requirements/test.txt"
         # The tests import few of these packages' modules, and Python compiles those on demand.
-        install_packages --no-compile -r requirements/test.txt -e ".[$extras,mysql,parquet,tiered,otel,apply]"
+        install_packages --no-compile -r requirements/test.txt -e ".[$extras,mysql,parquet,tiered,otel,apply,sso]"
         ;;
     *)
         say "Moldau and the packages of requirements/dev.txt"

@@ -43,6 +43,8 @@ COMMANDS = {
     "registry": ("moldau.cli.services.registry", "registry", "Run the schema registry."),
     "schema": ("moldau.cli.services.schema", "schema", "List, register, check, compare and delete schemas."),
     "streams": ("moldau.cli.services.streams", "streams", "Run, describe and reset stream programs."),
+    "login": ("moldau.cli.security.login", "login", "Log in at an identity provider, for the other commands."),
+    "logout": ("moldau.cli.security.login", "logout", "Delete and revoke the tokens of `login`."),
     "user": ("moldau.cli.security.user", "user", "Manage SCRAM users and delegation tokens."),
     "eventstore": ("moldau.cli.services.eventstore", "eventstore", "Manage event stores and run projections."),
     "txn": ("moldau.cli.admin.txn", "txn", "List, describe and abort transactions."),
@@ -77,7 +79,7 @@ COMMAND_GROUPS = {
     "Start here": ("init", "up", "status"),
     "Work with data": ("topic", "produce", "consume", "sql", "group", "schema", "connector", "streams", "eventstore"),
     "Run one part alone": ("serve", "connect", "registry", "console", "monitor"),
-    "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
+    "Control access": ("login", "logout", "user", "role", "acl", "tenant", "quota", "cert", "audit"),
     "Operate a cluster": (
         *("cluster", "reassign", "apply", "diff", "export"),
         *("mirror", "backup", "restore", "remote", "config", "storage"),

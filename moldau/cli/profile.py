@@ -136,13 +136,16 @@ def use(name: str | None, none: bool) -> None:
 @click.argument("name")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def delete(name: str, yes: bool) -> None:
-    """Delete a profile."""
+    """Delete a profile. If it is from `moldau login`, log out too."""
+    from moldau.cli.security.login import delete_login  # slow to import
+
     path = profile_files.user_file()
     known = profile_files.read(path)
     known.get(name)
     confirm(f"Delete profile {name}?", yes=yes)
     left = {other: saved for other, saved in known.named.items() if other != name}
     profile_files.write(path, Profiles("" if known.current == name else known.current, left))
+    delete_login(name)
 
 
 @profile.command()

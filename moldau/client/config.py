@@ -302,10 +302,11 @@ class Connection:
 
             settings.setdefault("error_cb", TlsErrorLog())
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-            from moldau.core.net.access_token import access_token, is_token_file
+            from moldau.client.oidc.saved_login import current_token
+            from moldau.core.net.access_token import is_token_file
 
             if settings.get("sasl.password") or is_token_file(self.settings):
-                settings["oauth_cb"] = lambda _: tuple(access_token(self.settings))
+                settings["oauth_cb"] = lambda _: tuple(current_token(self.settings))
         return settings
 
 

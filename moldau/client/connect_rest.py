@@ -124,8 +124,12 @@ class WorkerClient:
         self.url, self.port, self._path = base.url, base.port, base.path
         tls = trusting(**cluster_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
-        self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        self._headers |= authorization_header(base, **credentials(url, settings))
+        self._authorization = lambda: authorization_header(base, **credentials(url, settings))
+        self._authorization()  # report an unusable login at once
+
+    def _headers(self) -> dict[str, str]:
+        """Return the headers for one request. They change when an access token is refreshed."""
+        return {"Accept": "application/json", "User-Agent": "moldau", **self._authorization()}
 
 
 class ConnectClient(WorkerClient):
@@ -231,7 +235,7 @@ class ConnectClient(WorkerClient):
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
         """Send one request and return the decoded JSON response, or None if it is empty."""
-        headers = dict(self._headers)
+        headers = self._headers()
         content = b"" if method in ("POST", "PUT") else None
         if body is not None:
             content = msgspec.json.encode(body)

@@ -50,6 +50,26 @@ class LocalCode(IntEnum):
     DESTROY = -197
 
 
+class SignOnFailed(LoginFailed):
+    """A login through an OpenID Connect provider has failed."""
+
+
+class ProviderUnavailable(SignOnFailed):
+    """The identity provider gave no usable response. A later attempt may succeed."""
+
+
+class ProviderRejected(SignOnFailed):
+    """The identity provider responded with an OAuth error `code`, such as invalid_grant."""
+
+    def __init__(self, code: str, description: str) -> None:
+        super().__init__(f"the identity provider responded with {code}" + (f": {description}" if description else ""))
+        self.code = code
+
+
+class LoginEnded(SignOnFailed):
+    """The tokens of `moldau login` are missing, or can no longer be refreshed."""
+
+
 class Unreachable(MoldauError):
     """No broker responds at any of the addresses."""
 

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from threading import Event, Thread
 from typing import Any
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
@@ -24,8 +24,9 @@ from moldau.client.grouping import grouped
 from moldau.client.net.user_logins import TOKEN, LoginTarget, first_accepted, subject_of
 from moldau.console.auth.request_guard import RequestGuard
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
+from moldau.console.auth.single_sign_on import CALLBACK_PATH
 from moldau.console.errors import PageError, describe_error
-from moldau.console.monitoring.poller import poll_until
+from moldau.console.monitoring.poller import poll_until, renew_until
 from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
 from moldau.core.base.errors import MoldauError
@@ -34,6 +35,7 @@ log = logging.getLogger("moldau.console")
 
 FORM_MAX = 4 << 20  # the maximum size of a form; large, because it may contain a whole record
 FIELDS_MAX = 2000
+NEXT_MAX = 8192  # the length of the address to open after a login, which is stored for visitors who are not logged in
 STATIC = Path(__file__).parent / "static"
 
 
@@ -45,6 +47,7 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
         Route("/c/{cluster}", partial(_cluster, site, pages)),
         Route("/c/{cluster}/login", partial(_show_login, site)),
         Route("/c/{cluster}/login", partial(_log_in, site), methods=["POST"]),
+        Route(CALLBACK_PATH, partial(_finish_sign_on, site)),
         Route("/c/{cluster}/logout", partial(_log_out, site), methods=["POST"]),
         *(
             Route(
@@ -62,6 +65,8 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
         stopped = Event()
         Thread(target=poll_until, args=(stopped, site), name="observing", daemon=True).start()
+        if site.sign_on:
+            Thread(target=renew_until, args=(stopped, site), name="renewing", daemon=True).start()
         try:
             yield
         finally:
@@ -153,8 +158,9 @@ async def _handle(
 
 def _login(site: Site, session: BrowserSession, target: LoginTarget) -> ClusterLogin | None:
     """Return the session's login for a cluster, or None if the user must log in first."""
-    if target.name in session.logins:
-        return session.logins[target.name]
+    if login := session.logins.get(target.name):
+        site.sessions.renew(login)
+        return session.logins.get(target.name)
     if target.mechanisms():
         return None
     if site.options.login_always:
@@ -243,17 +249,24 @@ async def _log_in(site: Site, request: Request) -> Response:
         form = await _form(request)
         if not session.has_csrf(_csrf(request, form)):
             raise PageError("The login page has expired. Reload it and try again.", 403)
-        response = await run_in_threadpool(_try_login, site, target, session, dict(form))
+        response = await run_in_threadpool(_try_login, site, target, session, dict(form), _own_url(site, request))
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
     return _with_cookie(site, request, response, session, "")
 
 
-def _try_login(site: Site, target: LoginTarget, session: BrowserSession, form: Mapping[str, str]) -> Response:
-    """Test the form's credentials at the broker. Log in and redirect, or show the form again with the error."""
+def _try_login(
+    site: Site, target: LoginTarget, session: BrowserSession, form: Mapping[str, str], own_url: str
+) -> Response:
+    """Test the form's credentials at the broker. Log in and redirect, or show the form again with the error.
+
+    The form for single sign-on has no credentials, and leads to the identity provider.
+    """
     user, token = form.get("user", "").strip(), form.get("token", "").strip()
-    then = _safe_redirect(site, target, form.get("next", ""))
+    then = form.get("next", "")[:NEXT_MAX]
     try:
+        if site.sign_on and "sso" in form:
+            return _forward(site, site.sign_on.begin(session, target, own_url + CALLBACK_PATH, then))
         if not token and not (user and form.get("password")):
             raise LoginFailed("a name and a password are needed" if target.mechanisms() != (TOKEN,) else "no token")
         ways = [target.with_token(token)] if token else target.with_password(user, form.get("password", ""))
@@ -261,7 +274,40 @@ def _try_login(site: Site, target: LoginTarget, session: BrowserSession, form: M
     except MoldauError as error:
         return _login_page(site, target, session, then, user, f"Not logged in: {error}")
     site.sessions.log_in(session, target, connection, subject_of(token) if token else user)
-    return RedirectResponse(then, 303)
+    return RedirectResponse(_safe_redirect(site, target, then), 303)
+
+
+async def _finish_sign_on(site: Site, request: Request) -> Response:
+    """Handle the browser's return from the identity provider."""
+    if site.sign_on is None:
+        return await _missing(site, request)
+    session = _session(site, request)
+    query = dict(request.query_params)
+    if session is None and "again" not in query:
+        # The provider is another site, so the browser has omitted the SameSite=Strict cookie.
+        return _forward(site, f"{site.options.root}{CALLBACK_PATH}?{urlencode({**query, 'again': 1})}")
+    attempt = session.attempts.pop(query.get("state", ""), None) if session else None
+    if session is None or attempt is None:
+        problem = "This login was not started in this browser, or it has been used already."
+        return _error_page(site, 400, f"{problem} Start again at {_own_url(site, request)}/.")
+    try:
+        await run_in_threadpool(site.sign_on.finish, session, attempt, query)
+    except MoldauError as error:
+        log.warning("single sign-on to %s failed: %r", attempt.target.name, str(error))
+        session.notices.append(("bad", f"Not logged in: {error}"))
+        return RedirectResponse(site.url("c", attempt.target.name, "login", next=attempt.then), 303)
+    response = RedirectResponse(_safe_redirect(site, attempt.target, attempt.then), 303)
+    return _with_cookie(site, request, response, session, "")
+
+
+def _forward(site: Site, url: str) -> Response:
+    return HTMLResponse(site.render("forward.html", url=url))
+
+
+def _own_url(site: Site, request: Request) -> str:
+    """Return the console's address in browsers. Without --url, RequestGuard admits only loopback host names."""
+    options = site.options
+    return f"{'https' if options.secure else 'http'}://{options.public or request.url.netloc}{options.root}"
 
 
 async def _log_out(site: Site, request: Request) -> Response:
@@ -269,7 +315,14 @@ async def _log_out(site: Site, request: Request) -> Response:
     form = await _form(request)
     target = _target(site, request)
     if session is not None and session.has_csrf(_csrf(request, form)):
+        login = session.logins.get(target.name)
         site.sessions.log_out(session, target)
+        if (
+            login
+            and login.renewal
+            and (url := await run_in_threadpool(login.renewal.end, f"{_own_url(site, request)}/"))
+        ):
+            return _forward(site, url)
     return RedirectResponse(site.url("c", target.name, "login"), 303)
 
 

@@ -10,6 +10,7 @@ import uvicorn
 
 from moldau.client.net.user_logins import TOKEN, LoginTarget
 from moldau.console.app import build
+from moldau.console.auth.single_sign_on import CALLBACK_PATH
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -32,6 +33,11 @@ def run(
 ) -> None:
     """Serve the console until SIGTERM or Ctrl-C. Raise ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]
+    if options.provider:
+        try:
+            options.provider.endpoints.metadata  # noqa: B018 - fetching it reveals wrong settings before the first login
+        except MoldauError as error:
+            remarks.append(f"warning: {error}; the console will try again at each single sign-on")
     try:
         listening = listen(host, port)  # bind now, so that clients can connect as soon as "ready" is printed
     except OSError as error:
@@ -53,6 +59,8 @@ def run(
     shown = f"[{host}]" if ":" in host else host
     scheme = "https" if options.secure else "http"
     address = f"{scheme}://{options.public}" if options.public else f"http://{shown}:{listening.getsockname()[1]}"
+    if options.provider:
+        say(f"the redirect URI for single sign-on is {address}{options.root}{CALLBACK_PATH}")
     say(f"the console is ready: {address}{options.root}/ (Ctrl-C stops it)")
     ready()
     uvicorn.Server(config).run([listening])

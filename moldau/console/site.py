@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 import jinja2
@@ -15,10 +15,14 @@ from moldau.client.net.user_logins import LoginTarget
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
+from moldau.console.auth.single_sign_on import SingleSignOn
 from moldau.console.rendering import filters
 from moldau.serialization.masking import MaskingRules
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.queries import QueryService
+
+if TYPE_CHECKING:
+    from moldau.client.oidc.provider import IdentityProvider
 
 SQL_HANDLER = "moldau.console.sql.query_child:ConsoleHandler"
 SQL_WAIT_S = 2.0  # how long a query waits for a slot, since a cancelled query may be about to free one
@@ -51,6 +55,7 @@ class ConsoleOptions:
     projections: Sequence[PartAddress] = ()
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
+    provider: IdentityProvider | None = None  # for single sign-on
     masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # the most characters of a key or value that a record's page shows
     map_nodes_max: int = 500
@@ -78,6 +83,7 @@ class Site:
         self.options = options
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
         self.sessions = BrowserSessions(self.executor, options.idle_s)
+        self.sign_on = SingleSignOn(options.provider, self.sessions) if options.provider else None
         self.sql = QueryService(SQL_HANDLER, options.sql, options.masking, SQL_WAIT_S)
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("moldau.console"),

@@ -358,4 +358,7 @@ def _scoped(what: str, subject: str | None) -> str:
 
 def registry_client(url: str, settings: Mapping[str, str], timeout_s: float = 5.0) -> RegistryClient:
     """Return a registry client with the CA and credentials from the user's cluster `settings`."""
-    return RegistryClient(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=timeout_s)
+    login: dict[str, Any] = dict(credentials(url, settings))
+    if "token" in login:  # the token may be refreshed while the client lives
+        login["token"] = lambda: credentials(url, settings)["token"]
+    return RegistryClient(url, **login, **cluster_cas(settings), timeout_s=timeout_s)

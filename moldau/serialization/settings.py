@@ -23,6 +23,7 @@ from typing import Any, Final, Self
 from moldau.client.net.credentials import takes_login
 from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
 from moldau.client.net.tls_files import CA_SETTINGS
+from moldau.client.oidc.saved_login import current_token
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
@@ -296,7 +297,7 @@ def _sasl_login(settings: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _token_login(settings: Mapping[str, str]) -> dict[str, Any]:
-    return {"token": lambda: access_token.access_token(settings).text}
+    return {"token": lambda: current_token(settings).text}
 
 
 def _text(value: Any) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 from collections.abc import Iterator, Mapping
 from functools import cache
@@ -256,3 +257,21 @@ def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:
 def test_the_registry_serves_http_without_tls_or_on_demand(name: str) -> None:
     assert "--certificate" not in json.dumps(only(name, "Deployment", "-registry"))
     assert f"--registry http://{NAME}-registry:8081" in json.dumps(only(name, "Deployment", "-console"))
+
+
+def test_the_console_gets_its_identity_provider() -> None:
+    (pod,) = [
+        manifest["spec"]["template"]["spec"]
+        for manifest in manifests("a company's cluster")
+        if manifest["kind"] == "Deployment" and manifest["metadata"]["name"].endswith("-console")
+    ]
+    (container,) = pod["containers"]
+    assert [word for word in shlex.split(container["args"][0]) if word.startswith("--oidc")] == [
+        "--oidc-issuer=https://login.example.org",
+        "--oidc-client-id=moldau",
+        "--oidc-scope=offline_access",
+        "--oidc-parameter=audience=the team's kafka",
+        "--oidc-ca=/etc/moldau/files/ca.crt",
+    ]
+    assert container["envFrom"] == [{"secretRef": {"name": "console-client"}}]
+    assert {"name": "files", "configMap": {"name": "company-ca"}} in pod["volumes"]

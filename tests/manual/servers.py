@@ -35,6 +35,15 @@ def secured():
     return secured_platform(Path.cwd(), docs=Path(os.environ["MANUAL_FOLDER"]))
 
 
+def keycloak():
+    """Return a stand-in whose user confirms every code. `make prove` tests the tutorial's realm in a real Keycloak."""
+    from tests.support.security.scripted_provider import ScriptedProvider
+
+    provider = ScriptedProvider(port=8180)
+    provider.access_claims = {"preferred_username": "alice", "tenant": "red", "groups": ["analysts"]}
+    return provider
+
+
 def opensearch():
     from tests.support.apps.fake_search import FakeSearch
 

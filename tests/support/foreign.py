@@ -76,6 +76,12 @@ PIP: tuple[Command, ...] = (
     (OUR_PYTHON, "-m", "venv", "venv"),
     ("venv/bin/python", "-m", "pip", "install", "-q", "--disable-pip-version-check", "-r", "requirements.txt"),
 )
+KEYCLOAK: tuple[Command, ...] = (
+    _resolve("-Dmdep.stripVersion"),
+    ("tar", "-xzf", "libs/keycloak-quarkus-dist.tar.gz", "--strip-components=1"),
+    ("rm", "-r", "libs"),
+    ("bin/kc.sh", "build", "--db=dev-mem"),
+)
 
 CLIENTS: dict[str, Foreign] = {
     client.name: client
@@ -93,6 +99,8 @@ CLIENTS: dict[str, Foreign] = {
         Foreign("rskafka", "rskafka", ("cargo",), CARGO, ("./story",)),
         Foreign("schema-go", "schema_go", ("go",), GO, ("./story",)),
         Foreign("schema-node", "schema_node", ("node>=18", "npm"), NPM, ("node", "story.js")),
+        Foreign("oidc-provider", "oidc_provider", ("node>=20", "npm"), NPM, ("node", "provider.js")),
+        Foreign("keycloak", "keycloak", ("java", "mvn"), KEYCLOAK, ("bin/kc.sh", "start", "--optimized")),
         Foreign("faust", "faust", (), PIP, ("venv/bin/python", "worker.py")),
         _java("4.3.1"),
         _java("4.4.0"),
@@ -119,7 +127,7 @@ CLIENTS: dict[str, Foreign] = {
 
 
 # Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
-RARELY_NEEDED = {"rskafka"}
+RARELY_NEEDED = {"rskafka", "keycloak"}
 
 
 def home(client: Foreign) -> Path:

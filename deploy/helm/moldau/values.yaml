@@ -115,6 +115,14 @@ console:
   enabled: false
   replicas: 1
   url: ""          # the address in browsers, behind a proxy of your own
+  # Single sign-on. The brokers need OAUTHBEARER and the provider's keys, in `config`.
+  oidc:
+    issuer: ""
+    clientId: ""
+    secretName: ""   # a Secret with the key MOLDAU_OIDC_CLIENT_SECRET, if the client has a secret
+    scopes: []       # besides openid and profile
+    parameters: {}   # of the authorization request, such as `audience: kafka`
+    caConfigMap: ""  # a ConfigMap with the key ca.crt, if the provider has a private CA
   ingress: &ingress
     host: ""       # makes an Ingress
     path: /

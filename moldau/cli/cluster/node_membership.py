@@ -45,6 +45,7 @@ from moldau.client.errors import Unreachable, error_text, suppress_codes
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.options import INT_MAX
+from moldau.core.base.properties import escape_value
 
 if TYPE_CHECKING:
     from moldau.core.server.cluster.join_security import JoinSecurity
@@ -105,7 +106,9 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         message(f"warning: {problem}; copy these settings from another node")
     if problem := missing_rack_problem(members):
         message(f"warning: {problem}")
-    lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
+    lines = [
+        f"{name}={escape_value(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()
+    ]
     if security.secrets:
         lines += ["# Brokers do not reveal secrets. Copy these from another node:"]
         lines += [f"#{name}=" for name in security.secrets]
@@ -229,11 +232,6 @@ def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSe
     if not candidates:
         raise CliError(f"the cluster's security settings cannot be read: {problem}")
     return max(candidates, key=lambda security: (len(security.listeners), not security.unreadable))
-
-
-def _escaped(value: str) -> str:
-    """Escape a value for a properties file. Principal mapping rules, for example, contain backslashes."""
-    return value.replace("\\", "\\\\").replace("\n", "\\n")
 
 
 @click.command()

@@ -25,6 +25,7 @@ _MODULES = {
     "tiered": ("obstore", "cryptography"),
     "schema": ("jsonschema",),
     "security": ("cryptography", "jose"),
+    "sso": ("authlib", "joserfc", "requests"),
     "otel": ("opentelemetry",),
     "faust": ("faust",),
 }
@@ -63,6 +64,8 @@ def _needed(spec: PartSpec) -> Iterator[str]:
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:
         yield "sql"
+    if spec.kind is PartKind.CONSOLE and "oidc-issuer" in spec.values and not spec.once:
+        yield "sso"
     if spec.values.get("moldau.remote.storage.url", "").startswith("s3://") or spec.values.keys() & _REMOTE_KEYS:
         yield "tiered"
     values = [value for settings in (spec.values, *spec.connectors.values()) for value in settings.values()]

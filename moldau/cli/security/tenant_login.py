@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import tempfile
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -29,7 +28,7 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
-from moldau.core.base.syncs import sync_file
+from moldau.core.base.private_files import write_private
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.tenant import Tenant
@@ -75,7 +74,7 @@ class LoginFile:
         text = self._text(tenant, password)
         if replace := self._is_remnant(tenant):
             message(f"replacing {self.path}: its user {user} does not exist")
-        _write_private(self.path, text, replace=replace)
+        write_private(self.path, text, replace=replace)
         users.set_password(connection, user, password, [self.mechanism])
         _await_user(connection, user)
         message(f"saved the login of {user} to {self.path}")
@@ -230,20 +229,3 @@ def _await_user(connection: Connection, name: str) -> None:
         broker = connection.with_settings({"bootstrap.servers": server})
         with suppress(Unreachable):
             read_until(partial(has_user, broker, name), bool, connection.timeout_s)
-
-
-def _write_private(path: Path, text: str, *, replace: bool) -> None:
-    """Write a file with mode 600 through a temporary file, so that it never has partial content."""
-    handle, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
-    try:
-        with open(handle, "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            sync_file(handle)
-        if not replace:
-            # Claim the name first. This fails if another process has created the file since the check.
-            os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))
-        os.replace(temporary, path)
-    except BaseException:
-        os.unlink(temporary)
-        raise

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.oidc_options import identity_provider, oidc_options, oidc_settings
 from moldau.cli.common.option_kinds import file_option, limit_option, repeated_option
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
@@ -42,6 +43,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     metavar="TENANT:KIND=URL",
     help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )
+@oidc_options("--oidc-")
 @file_option("--masking", help="A TOML file that lists record fields to hide.")
 @limit_option("--idle", NumberRange(1, 1440), 30.0, "Session idle timeout in minutes.")
 @limit_option(
@@ -75,7 +77,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     """Run the web console for topics, records, consumer groups and configs.
 
     Without -b or --profile it shows all clusters in `moldau profile list`, or localhost:9092 if there are none. If a
-    cluster requires SASL, users log in with their own credentials.
+    cluster requires SASL, users log in with their own credentials, or through the provider of --oidc-issuer.
 
     \b
     Examples:
@@ -99,6 +101,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     public = urlsplit(url)
     if url and (public.scheme not in ("http", "https") or not public.netloc):
         raise CliError(f"--url {url} is not http://... or https://...", code=Exit.USAGE)
+    oidc = oidc_settings("--oidc-", flags)
     options = ConsoleOptions(
         root=public.path.rstrip("/"),
         public=public.netloc,
@@ -112,6 +115,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         idle_s=flags["idle"] * 60,
         shown_characters_max=flags["max_characters"],
         map_nodes_max=flags["max_map_nodes"],
+        provider=identity_provider(oidc) if oidc else None,
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
         sql=SqlLimits(

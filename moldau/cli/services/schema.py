@@ -25,8 +25,9 @@ from moldau.cli.common.rest_options import (
     rest_target,
 )
 from moldau.client.net.http_client import cluster_cas
+from moldau.client.oidc.saved_login import current_token
 from moldau.core.base.text import decode_text
-from moldau.core.net.access_token import access_token, supports_token_settings
+from moldau.core.net.access_token import supports_token_settings
 from moldau.serialization.registry_client import (
     RegisteredSchema,
     RegistryClient,
@@ -78,7 +79,7 @@ def client_of(login: RestLogin) -> RegistryClient:
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
-        token, user, password = access_token(settings).text if supports_token_settings(settings) else "", "", ""
+        token, user, password = current_token(settings).text if supports_token_settings(settings) else "", "", ""
     return RegistryClient(
         url,
         user=user,

@@ -10,7 +10,8 @@ from functools import lru_cache
 
 from moldau.client.errors import LoginFailed
 from moldau.client.net.tls_files import tls_files, with_current_pem
-from moldau.core.net.access_token import access_token, supports_token_settings
+from moldau.client.oidc.saved_login import current_token
+from moldau.core.net.access_token import supports_token_settings
 from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl import sasl_client
 from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
@@ -85,7 +86,7 @@ def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMes
     if mechanism not in (*MECHANISMS, OAUTHBEARER):
         raise LoginFailed(f"this command does not support {mechanism}: use {', '.join(MECHANISMS)} or {OAUTHBEARER}")
     if mechanism == OAUTHBEARER:
-        password = access_token(settings).text
+        password = current_token(settings).text
     elif not (user and password):
         raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
     return _raising_login_failed(

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from typing import TypedDict
 from urllib.parse import urlsplit
 
+from moldau.client.oidc.saved_login import current_token, uses_saved_login
+
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
@@ -26,11 +28,11 @@ def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
 
     The result is empty if sending the credentials is unsafe, or if the URL has its own credentials.
     """
-    if not settings.get("sasl.password") or is_withheld(url, settings) or _parts(url)[1]:
+    if not _has_login(settings) or is_withheld(url, settings) or _parts(url)[1]:
         return {}
     if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-        return {"token": settings["sasl.password"]}
-    return {"user": settings.get("sasl.username", ""), "password": settings["sasl.password"]}
+        return {"token": current_token(settings).text}
+    return {"user": settings.get("sasl.username", ""), "password": settings.get("sasl.password", "")}
 
 
 def takes_login(url: str) -> bool:
@@ -41,7 +43,11 @@ def takes_login(url: str) -> bool:
 def is_withheld(url: str, settings: Mapping[str, str]) -> bool:
     """Return whether the user's login is left out of requests to `url` because the connection is insecure."""
     is_safe, has_own = _parts(url)
-    return bool(settings.get("sasl.password")) and not is_safe and not has_own
+    return _has_login(settings) and not is_safe and not has_own
+
+
+def _has_login(settings: Mapping[str, str]) -> bool:
+    return bool(settings.get("sasl.password")) or uses_saved_login(settings)
 
 
 def _parts(url: str) -> tuple[bool, bool]:

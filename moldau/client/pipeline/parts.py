@@ -66,7 +66,7 @@ class PartClient(WorkerClient):
         Raise PartUnreachable or PartRejected on failure.
         """
         try:
-            status, body, _ = self._http.request("GET", self._path + target, None, self._headers)
+            status, body, _ = self._http.request("GET", self._path + target, None, self._headers())
             if status == 200:
                 return msgspec.json.decode(body, type=prepared(kind))
             message = msgspec.json.decode(body, type=prepared(_ErrorBody)).message

@@ -18,16 +18,20 @@ from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenancy import other_name, own_tenant, visible_tenants
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable
+from moldau.client.errors import SignOnFailed, Unreachable
 from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.user_logins import LoginTarget
+from moldau.client.oidc.model import CodeRequest
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
+from moldau.console.auth.token_renewal import TokenRenewal
+from moldau.console.errors import describe_error
+from moldau.core.base.errors import MoldauError
 
 T = TypeVar("T")
 
@@ -38,17 +42,30 @@ STREAMS_MAX = 4
 
 
 class ClusterLogin:
-    """One user's login to one cluster. Pages keep their per-login state in `store`."""
+    """One user's login to one cluster. Pages keep their per-login state in `store`.
 
-    def __init__(self, target: LoginTarget, connection: Connection, user: str, executor: Executor) -> None:
+    A single sign-on has a `renewal`. Its access token is replaced inside `connection.settings`, so that long-lived
+    readers and HTTP clients get the new token too.
+    """
+
+    def __init__(
+        self,
+        target: LoginTarget,
+        connection: Connection,
+        user: str,
+        executor: Executor,
+        renewal: TokenRenewal | None = None,
+    ) -> None:
         self.target = target
-        self.connection = connection
+        self._settings = dict(connection.settings)
+        self.connection = replace(connection, settings=self._settings)
+        self.renewal = renewal
         self.user = user
         self.store: dict[str, Any] = {}
         self.ended = threading.Event()
         self.on_close: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
         self._cache = RefreshingCache(executor)
-        self._idle: list[tuple[float, BrokerPool]] = []
+        self._idle: list[tuple[float, str | None, BrokerPool]] = []  # last use, password or token, connections
         self._streams = threading.BoundedSemaphore(STREAMS_MAX)
 
     @cached_property
@@ -61,6 +78,23 @@ class ClusterLogin:
             return ""  # without a login or a client certificate, there is no tenant
         with self.brokers() as brokers:
             return own_tenant(brokers)
+
+    def renew(self) -> None:
+        """Refresh the access token of a single sign-on, if that is due.
+
+        Raise LoginFailed or KafkaError if the login must end, and Unreachable if no broker responds.
+        """
+        if self.renewal is None or (token := self.renewal.access_token()) == self._secret:
+            return
+        with BrokerPool(self.target.with_token(token)) as brokers:
+            tenant = own_tenant(brokers)
+        if tenant != self.tenant:  # the cached data, masking rules and services belong to the old tenant
+            raise SignOnFailed("your tenant has changed")
+        self._settings["sasl.password"] = token
+
+    @property
+    def _secret(self) -> str | None:
+        return self._settings.get("sasl.password")
 
     def other_name(self, topic: str) -> str:
         """Return a topic's alternative name, with the tenant prefix added or removed."""
@@ -93,6 +127,7 @@ class ClusterLogin:
     @contextmanager
     def brokers(self) -> Iterator[BrokerPool]:
         """Borrow pooled broker connections, for the calling thread only."""
+        secret = self._secret
         brokers = self._idle_brokers() or BrokerPool(self.connection)
         try:
             yield brokers
@@ -100,7 +135,7 @@ class ClusterLogin:
             brokers.close()
             raise
         if len(self._idle) < LINKS_KEPT and not self.ended.is_set():
-            self._idle.append((time.monotonic(), brokers))
+            self._idle.append((time.monotonic(), secret, brokers))
         else:
             brokers.close()
 
@@ -111,8 +146,8 @@ class ClusterLogin:
     def _idle_brokers(self) -> BrokerPool | None:
         """Take an idle broker pool that still works, or return None. Stale pools are closed."""
         while self._idle:
-            used_at, brokers = self._idle.pop()
-            if time.monotonic() - used_at < IDLE_LINK_S:
+            used_at, secret, brokers = self._idle.pop()
+            if time.monotonic() - used_at < IDLE_LINK_S and secret == self._secret:
                 with suppress(Unreachable, OSError):
                     brokers.any.versions()  # test the connection, which the broker may have closed
                     return brokers
@@ -135,7 +170,16 @@ class ClusterLogin:
         while self.on_close:
             self.on_close.pop()()
         while self._idle:
-            self._idle.pop()[1].close()
+            self._idle.pop()[-1].close()
+
+
+class SignOnAttempt(NamedTuple):
+    """A login that waits for the identity provider's response. `then` is the page to open afterwards."""
+
+    request: CodeRequest
+    target: LoginTarget
+    then: str
+    expires_s: float
 
 
 class BrowserSession:
@@ -145,6 +189,7 @@ class BrowserSession:
         self.id = secrets.token_urlsafe(32)
         self.csrf = secrets.token_urlsafe(32)
         self.logins: dict[str, ClusterLogin] = {}
+        self.attempts: dict[str, SignOnAttempt] = {}  # by the state of the request
         self.notices: list[tuple[str, str]] = []
         self.used_at = now
 
@@ -180,10 +225,17 @@ class BrowserSessions:
             self._sessions[session.id] = session
         return session
 
-    def log_in(self, session: BrowserSession, target: LoginTarget, connection: Connection, user: str) -> ClusterLogin:
+    def log_in(
+        self,
+        session: BrowserSession,
+        target: LoginTarget,
+        connection: Connection,
+        user: str,
+        renewal: TokenRenewal | None = None,
+    ) -> ClusterLogin:
         """Store a login that the broker has accepted, and rotate the session id and CSRF token."""
         self.log_out(session, target)
-        login = session.logins[target.name] = ClusterLogin(target, connection, user, self._executor)
+        login = session.logins[target.name] = ClusterLogin(target, connection, user, self._executor, renewal)
         with self._lock:
             self._sessions.pop(session.id, None)
             session.id, session.csrf = secrets.token_urlsafe(32), secrets.token_urlsafe(32)
@@ -195,6 +247,23 @@ class BrowserSessions:
         login = session.logins.pop(target.name, None)
         if login is not None:
             login.close()
+
+    def renew(self, login: ClusterLogin) -> None:
+        """Refresh a login's access token if that is due. Log the user out if the provider or the broker rejects it.
+
+        Raise Unreachable if no broker responds.
+        """
+        try:
+            login.renew()
+        except MoldauError as error:
+            status, reason = describe_error(error) or (500, "")
+            if status != 401:
+                raise
+            with self._lock:
+                for session in self._sessions.values():
+                    if session.logins.get(login.target.name) is login:
+                        self.log_out(session, login.target)
+                        session.notices.append(("bad", f"You were logged out: {reason}"))
 
     def anonymous_login(self, target: LoginTarget) -> ClusterLogin:
         """Return the shared anonymous login for a cluster without authentication."""

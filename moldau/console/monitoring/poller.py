@@ -1,4 +1,7 @@
-"""Polls clusters in the background for every active login, so that trends and health exist when a page is opened."""
+"""Polls clusters in the background for every active login, so that trends and health exist when a page is opened.
+
+Access tokens are refreshed in a second thread, so that slow polls do not delay them.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from moldau.console.monitoring.pipeline import login_pipeline
 from moldau.console.site import Site
 
 EVERY_S = 10.0
+RENEW_EVERY_S = 1.0
 log = logging.getLogger("moldau.console")
 
 
@@ -18,6 +22,21 @@ def poll_until(stopped: Event, site: Site) -> None:
     while not stopped.wait(EVERY_S):
         site.sessions.expire_idle()
         _poll_logins(stopped, site)
+
+
+def renew_until(stopped: Event, site: Site) -> None:
+    """Refresh access tokens until `stopped` is set. A live tail needs this, because it sends no further requests."""
+    while not stopped.wait(RENEW_EVERY_S):
+        _renew_logins(site)
+
+
+def _renew_logins(site: Site) -> None:
+    for login in site.sessions.logins():
+        try:
+            if not login.ended.is_set():
+                site.sessions.renew(login)
+        except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
+            log.debug("cannot renew a login to %s: %s", login.target.name, error)
 
 
 def _poll_logins(stopped: Event, site: Site) -> None:

@@ -44,6 +44,11 @@ def parse_properties(text: str) -> dict[str, str]:
     return pairs
 
 
+def escape_value(value: str) -> str:
+    """Escape a value for a properties file. Principal mapping rules, for example, contain backslashes."""
+    return value.replace("\\", "\\\\").replace("\n", "\\n")
+
+
 def _logical_lines(text: str) -> Iterator[str]:
     """Yield the lines with their continuations joined, skipping comments and blank lines."""
     pending: str | None = None

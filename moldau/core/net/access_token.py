@@ -55,6 +55,11 @@ def is_token_file(settings: Mapping[str, str]) -> bool:
     return urlsplit(settings.get(ENDPOINT, "")).scheme == "file"
 
 
+def token_path(settings: Mapping[str, str]) -> Path:
+    """Return the path of the token file. `is_token_file` must be true."""
+    return Path(unquote(urlsplit(settings[ENDPOINT]).path))
+
+
 def supports_token_settings(settings: Mapping[str, str]) -> bool:
     """Return whether `access_token` supports these settings. librdkafka also has other grants and callbacks."""
     by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _setting_value(
@@ -74,13 +79,13 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
     if not supports_token_settings(settings):
         raise LoginFailed(f"OAUTHBEARER needs an access token in sasl.password, or {ENDPOINT} and {CLIENT_ID}")
     if is_token_file(settings):
-        path = Path(unquote(urlsplit(settings[ENDPOINT]).path))
+        path = token_path(settings)
         try:
             text = path.read_text().strip()
         except (OSError, ValueError) as error:
             why = error.strerror if isinstance(error, OSError) else "not a text"
             raise LoginFailed(f"no access token in {path}: {why}") from None
-        return AccessToken(text, _expiry_of(text) or time.time() + LIFE_S)
+        return AccessToken(text, expiry_of(text) or time.time() + LIFE_S)
     cache_key = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA, CA_PEM))
     with _guards.setdefault(cache_key, threading.Lock()):  # other threads wait for the same token
         token, due_s = _known.get(cache_key, (None, 0.0))
@@ -113,7 +118,7 @@ def _request_token(settings: Mapping[str, str]) -> AccessToken:
     if not isinstance(text, str):
         raise LoginFailed(f"the response from {url} contains no access token")
     life_s = answer.get("expires_in")
-    ends_s = time.time() + life_s if isinstance(life_s, int | float) else _expiry_of(text)
+    ends_s = time.time() + life_s if isinstance(life_s, int | float) else expiry_of(text)
     return AccessToken(text, ends_s or time.time() + LIFE_S)
 
 
@@ -139,7 +144,7 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
         raise LoginFailed(f"no access token from {url}: {getattr(error, 'strerror', '') or error}") from None
 
 
-def _expiry_of(token: str) -> float:
+def expiry_of(token: str) -> float:
     """Return the expiry of a JSON Web Token in seconds since the epoch, or 0 if it has none."""
     try:
         claims = token.split(".")[1]

@@ -66,8 +66,9 @@ class QueryLogin:
         A query process keeps its broker connections open. Without this check, a changed password would keep working.
         Raise LoginFailed or KafkaError if the broker rejects the login, and Unreachable if no broker responds.
         """
-        if self.latest is None or now_s() >= self._due_s:
-            connection = self._connection
+        connection = self._connection
+        password = connection.settings.get("sasl.password")  # it changes when the console refreshes an access token
+        if self.latest is None or now_s() >= self._due_s or self.latest.settings.get("sasl.password") != password:
             with BrokerPool(connection) as brokers:
                 self._ports.update([port for _, port in brokers.nodes().values()])
                 tenant = self.latest.tenant if self.latest else own_tenant(brokers)

@@ -90,7 +90,11 @@ class QueryService:
 
     def checked(self, login: QueryLogin) -> ProcessLogin:
         """Return the login as the broker has recently confirmed it. Raise MoldauError if the broker does not."""
-        return login.checked(needs_tenants=self._masking.touches(()))
+        previous = login.latest
+        checked = login.checked(needs_tenants=self._masking.touches(()))
+        if previous is not None and previous.settings != checked.settings:
+            self._pool.forget(previous.settings)  # these processes have an outdated token or certificate
+        return checked
 
     def log_out(self, login: QueryLogin) -> None:
         """End the processes that hold this login's password."""

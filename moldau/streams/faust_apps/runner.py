@@ -20,8 +20,8 @@ from faust.exceptions import AlreadyConfiguredWarning
 
 from moldau.client.config import Connection, split_address
 from moldau.client.net.authentication import tls_context
+from moldau.client.oidc.saved_login import current_token
 from moldau.core.base.errors import ConfigError
-from moldau.core.net.access_token import access_token
 from moldau.streams.errors import TaskFailed
 from moldau.streams.faust_apps.status import FaustStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
@@ -128,4 +128,4 @@ class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc]
         self._settings = settings
 
     async def token(self) -> str:
-        return (await asyncio.to_thread(access_token, self._settings)).text
+        return (await asyncio.to_thread(current_token, self._settings)).text

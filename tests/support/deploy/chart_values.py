@@ -67,6 +67,14 @@ VALUES: dict[str, dict[str, Any]] = {
         "console": {
             "enabled": True,
             "ingress": {"host": "kafka.example.org", "path": "/console", "className": "nginx"},
+            "oidc": {
+                "issuer": "https://login.example.org",
+                "clientId": "moldau",
+                "secretName": "console-client",
+                "scopes": ["offline_access"],
+                "parameters": {"audience": "the team's kafka"},
+                "caConfigMap": "company-ca",
+            },
         },
         "registry": {"enabled": True, "ingress": {"host": "schemas.example.org", "tlsSecretName": "schemas"}},
     },

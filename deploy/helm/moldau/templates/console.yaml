@@ -10,6 +10,15 @@
 {{- if include "moldau.registryHttps" . }}{{ $registry = printf "https://%s-registry.%s:8081" $name .Release.Namespace }}{{ end }}
 {{- if .Values.registry.enabled }}{{ $command = printf "%s --registry %s" $command $registry }}{{ end }}
 {{- if .Values.connect.enabled }}{{ $command = printf "%s --connect http://%s-connect:8083" $command $name }}{{ end }}
+{{- $oidc := .Values.console.oidc | default dict }}
+{{- if $oidc.issuer }}
+{{- if not (and $open $oidc.clientId) }}{{ fail "console.oidc needs clientId and sasl.enabled" }}{{ end }}
+{{- $flags := list (print "issuer=" $oidc.issuer) (print "client-id=" $oidc.clientId) }}
+{{- range $oidc.scopes }}{{ $flags = append $flags (print "scope=" .) }}{{ end }}
+{{- range $key, $value := $oidc.parameters }}{{ $flags = append $flags (print "parameter=" $key "=" $value) }}{{ end }}
+{{- if $oidc.caConfigMap }}{{ $flags = append $flags "ca=/etc/moldau/files/ca.crt" }}{{ end }}
+{{- range $flags }}{{ $command = printf "%s '--oidc-%s'" $command (replace "'" "'\\''" .) }}{{ end }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,7 +30,7 @@ spec:
     matchLabels:
       {{- include "moldau.selector" . | nindent 6 }}
       app.kubernetes.io/component: console
-  template: {{- include "moldau.worker" (dict "root" . "component" "console" "command" $command "port" 8080 "open" $open "resources" .Values.console.resources) | nindent 4 }}
+  template: {{- include "moldau.worker" (dict "root" . "component" "console" "command" $command "port" 8080 "open" $open "secretName" $oidc.secretName "files" $oidc.caConfigMap "resources" .Values.console.resources) | nindent 4 }}
 {{- if $open }}
 ---
 apiVersion: v1

@@ -158,6 +158,7 @@ def _registry(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     """Check the [console] section. Return the result, and a function that runs the web console."""
+    from moldau.cli.common.oidc_options import identity_provider, oidc_settings
     from moldau.cli.services.console import console
 
     flags, settings = _flags(spec, console, {"listen": [spec.listener], **spec.wiring})
@@ -165,6 +166,9 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     if not spec.once:
         _require("console", "jinja2")
         import_module("moldau.console.run")
+        with console.make_context(spec.name, list(flags)) as context:
+            if oidc := oidc_settings("oidc-", context.params):
+                identity_provider(oidc)  # checks the settings and the extra, without a request
     return _check_masking(spec), _runner(console, flags, spec, settings)
 
 

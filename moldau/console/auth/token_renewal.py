@@ -1,0 +1,50 @@
+"""Keeps the access token of a single sign-on valid while its session lasts."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import TYPE_CHECKING
+
+from moldau.client.errors import SignOnFailed
+from moldau.client.oidc.model import Tokens
+
+if TYPE_CHECKING:
+    from moldau.client.oidc.provider import IdentityProvider
+
+RETRY_S = 10.0
+log = logging.getLogger("moldau.console")
+
+
+class TokenRenewal:
+    """One user's tokens. Only one thread refreshes them at a time, because a refresh token may be valid only once."""
+
+    def __init__(self, provider: IdentityProvider, tokens: Tokens) -> None:
+        self._provider = provider
+        self._tokens = tokens
+        self._retry_at_s = 0.0
+        self._lock = threading.Lock()
+
+    def access_token(self) -> str:
+        """Return a valid access token, and refresh it first if that is due. Raise SignOnFailed if there is none."""
+        now_s = self._provider.now_s
+        # While the token is valid, do not wait for another thread's refresh.
+        if self._lock.acquire(blocking=now_s() >= self._tokens.expires_s):
+            try:
+                tokens = self._tokens
+                if tokens.needs_refresh(now_s()) and now_s() >= self._retry_at_s:
+                    self._tokens = self._provider.refresh(tokens)
+                    if self._tokens is tokens:
+                        self._retry_at_s = min(now_s() + RETRY_S, tokens.expires_s)
+            finally:
+                self._lock.release()
+        return self._tokens.access_token
+
+    def end(self, return_url: str) -> str | None:
+        """Revoke the refresh token. Return the provider's logout page, if it has one."""
+        with self._lock:
+            try:
+                self._provider.revoke(self._tokens)
+            except SignOnFailed as error:
+                log.warning("cannot revoke the refresh token of %r: %s", self._tokens.name, error)
+            return self._provider.logout_url(self._tokens, return_url)
