@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import select
 import threading
 import weakref
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from typing import Any
+from typing import Any, cast
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -41,14 +42,11 @@ class _Connection(psycopg.Connection[Any]):
             self.is_waiting = False
 
 
-def connect_watched(*, autocommit: bool = False, uses_libpq: bool = False, **arguments: Any) -> psycopg.Connection[Any]:
-    """Connect like `psycopg.connect`, with TCP keepalive and a watch for silence.
-
-    Set `uses_libpq` if the caller reads results through `pgconn`. Any unfinished statement then counts as waiting.
-    """
+def connect_watched(*, autocommit: bool = False, **arguments: Any) -> psycopg.Connection[Any]:
+    """Connect like `psycopg.connect`, with TCP keepalive and a watch for silence."""
     arguments = _KEEPALIVE | arguments
     connection = _Connection.connect(autocommit=True, **arguments)
-    session = _Session(connection, arguments, uses_libpq=uses_libpq)
+    session = _Session(connection, arguments)
     server = f"PostgreSQL at {connection.info.host}:{connection.info.port}"
     watch(session, server, sends_heartbeats=bool(arguments.get("replication")))
     with suppress(psycopg.Error):  # a server that only imitates PostgreSQL may lack these functions
@@ -59,14 +57,29 @@ def connect_watched(*, autocommit: bool = False, uses_libpq: bool = False, **arg
     return connection
 
 
+def wait_readable(connection: psycopg.Connection[Any], wait_s: float) -> bool:
+    """Wait for data that is read through `pgconn`, and return whether any has arrived.
+
+    Only this wait counts as silence. A paused reader may have the rest of its result in libpq's buffer.
+    """
+    poller = select.poll()
+    poller.register(connection.pgconn.socket, select.POLLIN)
+    watched = cast(_Connection, connection)
+    watched.is_waiting = True
+    try:
+        return bool(poller.poll(wait_s * 1000))
+    finally:
+        watched.is_waiting = False
+
+
 class _Session:
     """A watched connection. The watch does not keep a forgotten connection open."""
 
-    def __init__(self, connection: _Connection, arguments: Mapping[str, Any], *, uses_libpq: bool) -> None:
+    def __init__(self, connection: _Connection, arguments: Mapping[str, Any]) -> None:
         self.pid: int | None = None  # None behind a pooler, which may use any of its sessions
         self.server: str | None = None
         self._connection = weakref.ref(connection)
-        self._uses_libpq = uses_libpq
+        self._is_stream = bool(arguments.get("replication"))  # It expects heartbeats even while nobody reads.
         info = connection.info  # it names the chosen host, if the address lists several
         self._probe = {**arguments, **_PROBE, "host": info.host, "hostaddr": info.hostaddr or None, "port": info.port}
 
@@ -77,7 +90,7 @@ class _Session:
 
     def waiting_socket(self) -> int | None:
         connection = self._connection()
-        if connection is None or not (connection.is_waiting or self._uses_libpq):
+        if connection is None or not (connection.is_waiting or self._is_stream):
             return None
         with suppress(psycopg.Error):
             if connection.info.transaction_status is TransactionStatus.ACTIVE:

@@ -1,7 +1,7 @@
 """Ends a database connection whose response will never come, so that its task fails and connects again.
 
 TCP keepalive is not enough, because a proxy answers it even after losing the server. A plain deadline would be too
-much, because a sort or a lock can keep a healthy connection silent for hours. So after SILENCE_S, the watch asks the
+much, because a sort or a lock can keep a healthy connection silent for hours. So after a timeout, the watch asks the
 server on a new connection whether the session is still at work.
 """
 
@@ -18,10 +18,12 @@ from moldau.connect.liveness import tcp
 
 logger = logging.getLogger("moldau.connect")
 
-SILENCE_S = 15.0
+DEFAULT_TIMEOUT_MS = 15_000
 UNKNOWN_S = 600.0  # how long a silence may last while the server cannot be asked
 PROBE_TIMEOUT_S = 10
 _CHECK_S = 1.0
+
+timeout_s = DEFAULT_TIMEOUT_MS / 1000  # The worker sets it for all connectors of its process.
 
 
 class SessionState(Enum):
@@ -47,7 +49,7 @@ class Session(Protocol):
 
 
 class SilenceJudge:
-    """Decides from a series of measurements whether a connection is dead. It asks the server once per SILENCE_S."""
+    """Decides from a series of measurements whether a connection is dead. It asks the server once per timeout."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -56,7 +58,7 @@ class SilenceJudge:
 
     def _start_over(self) -> None:
         """Forget the last silence. The times are seconds since the start of a silence."""
-        self._due_s = SILENCE_S
+        self._due_s = timeout_s
         self._working_s = 0.0
         self._seemed_lost = False
 
@@ -74,7 +76,7 @@ class SilenceJudge:
             self._seemed_lost = True
             return is_confirmed
         self._seemed_lost = False
-        self._due_s = silent_s + SILENCE_S
+        self._due_s = silent_s + timeout_s
         if state is SessionState.WORKING:
             self._working_s = silent_s
         return silent_s - self._working_s >= UNKNOWN_S

@@ -10,6 +10,7 @@ from functools import partial
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
 from moldau.connect.connector import SourceConnector, stop_unstarted
+from moldau.connect.liveness import silence_watch
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
@@ -34,6 +35,7 @@ class TaskControl:
         self._connection = connection
         self._once = once
         self._tracer = tracer_from_environment("moldau-connect")
+        silence_watch.timeout_s = settings.silence_ms / 1000
 
     def create(self, name: str, given: Mapping[str, str], index: int, prepare: Prepare | None = None) -> WorkerTask:
         """Create a task without starting it.

@@ -14,6 +14,7 @@ from typing import Any
 from moldau.client.connector_secrets import secret_values
 from moldau.connect import converters
 from moldau.connect.converters import Converter
+from moldau.connect.liveness.silence_watch import DEFAULT_TIMEOUT_MS
 from moldau.connect.runtime.plugins import find
 from moldau.connect.settings import (
     BadSettings,
@@ -189,6 +190,13 @@ class WorkerSettings:
     )
     restart_reset_ms = Setting(
         "moldau.restart.reset.ms", int, 30_000, least=1, doc="A task that runs this long has recovered from a failure."
+    )
+    silence_ms = Setting(
+        "moldau.database.silence.ms",
+        int,
+        DEFAULT_TIMEOUT_MS,
+        least=10_000,
+        doc="After this time without a response, a connector asks PostgreSQL or MySQL whether its session still works.",
     )
 
     def __init__(self, given: Mapping[str, str]) -> None:

@@ -24,7 +24,7 @@ def test_a_slow_statement_finishes_and_a_lost_one_fails(target, sleep, monkeypat
     monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
     port = urlsplit(target.url.removeprefix("jdbc:")).port
     with ThreadPoolExecutor() as threads, closing(SilentProxy(port)) as proxy:
-        monkeypatch.setattr(silence_watch, "SILENCE_S", 0.5)
+        monkeypatch.setattr(silence_watch, "timeout_s", 0.5)
         database = connect(parse_address(target.url.replace(f":{port}", f":{proxy.port}")), writes=True)
         database.execute(f"SELECT {sleep}(1.5)")
         proxy.silence()
@@ -36,7 +36,7 @@ def test_a_slow_statement_finishes_and_a_lost_one_fails(target, sleep, monkeypat
 
 def test_a_streamed_result_may_pause_but_not_fall_silent(mariadb, monkeypatch):
     monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
-    monkeypatch.setattr(silence_watch, "SILENCE_S", 0.5)
+    monkeypatch.setattr(silence_watch, "timeout_s", 0.5)
     port = mariadb.server.port
     with ThreadPoolExecutor() as threads, closing(SilentProxy(port)) as proxy:
         address = parse_address(mariadb.url.replace(f":{port}", f":{proxy.port}"))
@@ -52,7 +52,7 @@ def test_a_streamed_result_may_pause_but_not_fall_silent(mariadb, monkeypatch):
 
 def test_a_copy_may_stay_open_while_the_sink_prepares_rows(postgresql, monkeypatch):
     monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
-    monkeypatch.setattr(silence_watch, "SILENCE_S", 0.5)
+    monkeypatch.setattr(silence_watch, "timeout_s", 0.5)
     postgresql.sql("CREATE TABLE t (id int)")
     database = connect(parse_address(postgresql.url), writes=True)
     with closing(database), database.transaction(), database.driver.cursor().copy("COPY t FROM STDIN") as copy:

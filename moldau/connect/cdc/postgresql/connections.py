@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import select
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
@@ -78,7 +77,6 @@ class Connections:
         try:
             connection = connect_watched(
                 autocommit=True,
-                uses_libpq=True,
                 prepare_threshold=None,
                 host=settings.hostname,
                 port=settings.port,
@@ -145,12 +143,6 @@ class Connections:
     def close(self) -> None:
         for connection in self._open:
             connection.close()
-
-
-def wait_readable(connection: Connection, wait_s: float) -> bool:
-    poller = select.poll()
-    poller.register(connection.pgconn.socket, select.POLLIN)
-    return bool(poller.poll(wait_s * 1000))
 
 
 def split_copy_line(line: bytes) -> RawRow:

@@ -9,10 +9,11 @@ import psycopg
 from psycopg import pq, sql
 
 from moldau.connect.cdc.postgresql.advice import changes_lost
-from moldau.connect.cdc.postgresql.connections import Connection, wait_readable
+from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.pgoutput import batch_end, format_lsn, status_update
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.connector import StoredStop
+from moldau.connect.liveness.postgresql import wait_readable
 from moldau.core.base.errors import ConfigError
 
 BATCH_BYTES = 1 << 20  # a batch ends once it has received this many bytes

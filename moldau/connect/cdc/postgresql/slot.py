@@ -33,7 +33,7 @@ FROM pg_replication_slots s WHERE slot_name = %s
 """
 _FAILOVER_SINCE = 170000
 # The maximum time between status updates. It must be well below the server's wal_sender_timeout. It must also be well
-# below SILENCE_S, because the server's replies are the heartbeat of an idle stream.
+# below the timeout of `silence_watch`, because the server's replies are the heartbeat of an idle stream.
 _MONITOR_S = 5.0
 
 

@@ -25,13 +25,14 @@ from moldau.connect.cdc.events import Source
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.advice import FETCH_GENERATED
 from moldau.connect.cdc.postgresql.catalog import StoredTable, read_table
-from moldau.connect.cdc.postgresql.connections import Connection, RawRow, split_copy_line, wait_readable
+from moldau.connect.cdc.postgresql.connections import Connection, RawRow, split_copy_line
 from moldau.connect.cdc.postgresql.lock_watch import LockWatch
 from moldau.connect.cdc.postgresql.position import PendingTable
 from moldau.connect.cdc.postgresql.replication import read_copy_data, require_copy
 from moldau.connect.cdc.postgresql.row_order import RowOrder, relation_sql, where
 from moldau.connect.cdc.postgresql.source_info import Provenance, source_info
 from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
+from moldau.connect.liveness.postgresql import wait_readable
 from moldau.connect.records import SourceRecord
 
 logger = logging.getLogger("moldau.connect")

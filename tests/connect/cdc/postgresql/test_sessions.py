@@ -131,7 +131,7 @@ def test_a_pooler_is_warned_of_or_rejected_before_its_sessions_are_changed(
 
 
 def test_a_silent_stream_fails_the_task_and_the_next_run_loses_nothing(database, monkeypatch):
-    monkeypatch.setattr(silence_watch, "SILENCE_S", 1.5)
+    monkeypatch.setattr(silence_watch, "timeout_s", 1.5)
     monkeypatch.setattr(silence_watch, "_CHECK_S", 0.2)
     database.run("CREATE TABLE t (id int PRIMARY KEY)")
     with closing(SilentProxy(database.server.port)) as proxy:
@@ -146,3 +146,16 @@ def test_a_silent_stream_fails_the_task_and_the_next_run_loses_nothing(database,
             run.restart()
             run.until(lambda: run.records)
     assert summary(run.records) == [("c", 1)]
+
+
+def test_a_snapshot_may_pause_before_its_last_rows(database, monkeypatch):
+    monkeypatch.setattr(silence_watch, "timeout_s", 0.5)
+    monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
+    database.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 20)")
+    database.run("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (21)")
+    with Run(database, {"max.batch.size": "2", "status.update.interval.ms": "100"}) as run:
+        run.until(lambda: run.records)
+        assert len(run.records) < 20
+        time.sleep(1.5)
+        run.until(lambda: len(run.records) >= 21)
+    assert summary(run.records) == [("r", id) for id in range(1, 22)]
