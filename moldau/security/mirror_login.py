@@ -13,12 +13,21 @@ from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER
 
 LOGIN_BYTES_MAX = 24_000  # after encryption, this still fits into one config value
 EXTENSIONS = "sasl.extensions"  # NAME=VALUE pairs with commas between them; librdkafka does not have this setting
+AWS_MSK_IAM = "AWS_MSK_IAM"  # the mechanism's name in Java's settings; on the wire, it is OAUTHBEARER
+AWS_REGION = "sasl.aws.region"
+AWS_PROFILE = "sasl.aws.profile"
+AWS_ROLE = "sasl.aws.role.arn"
+AWS_SESSION = "sasl.aws.role.session.name"
 _ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
 LOGIN_KEYS = (
     *("security.protocol", "ssl.ca.pem", "ssl.certificate.pem", "ssl.key.pem", "ssl.key.password"),
     *("ssl.endpoint.identification.algorithm", "enable.ssl.certificate.verification"),
     *("sasl.mechanism", "sasl.username", "sasl.password", EXTENSIONS, _ENDPOINT, "https.ca.pem"),
     *("sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret", "sasl.oauthbearer.scope"),
+    AWS_REGION,
+    AWS_PROFILE,
+    AWS_ROLE,
+    AWS_SESSION,
 )
 
 
@@ -45,8 +54,14 @@ def parse_login(text: str) -> dict[str, str]:
     if mechanism == OAUTHBEARER:
         client = [_ENDPOINT, "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret"]
         needed = [] if login.get("sasl.password") else client
+    elif mechanism == AWS_MSK_IAM:
+        needed = [AWS_REGION]
+        if protocol != "SASL_SSL":
+            raise ConfigError(f"{AWS_MSK_IAM} needs security.protocol=SASL_SSL.")
+        if login.get(AWS_PROFILE) and login.get(AWS_ROLE):
+            raise ConfigError(f"{AWS_MSK_IAM} takes a profile or a role. To use both, set role_arn in the profile.")
     elif mechanism not in MECHANISMS:
-        raise ConfigError(f"A mirror's sasl.mechanism must be {', '.join(MECHANISMS)} or {OAUTHBEARER}.")
+        raise ConfigError(f"A mirror's sasl.mechanism must be {', '.join(MECHANISMS)}, {OAUTHBEARER} or {AWS_MSK_IAM}.")
     if missing := [key for key in needed if not login.get(key)]:
         raise ConfigError(f"{mechanism} needs {' and '.join(missing)}.")
     return login

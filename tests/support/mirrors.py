@@ -6,12 +6,16 @@ Each function takes the cluster that has the mirror, as an address or as a `Conn
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import closing
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from moldau.client.config import Connection
 from moldau.client.mirrors.cluster_control import ClusterMirrorControl
 from moldau.client.mirrors.mirror_admin import create_mirror
 from moldau.client.mirrors.promotion import promote
 from moldau.client.mirrors.status import MirrorStatus
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord, encode
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 NAME = "old"
@@ -49,3 +53,28 @@ def promote_mirror(target: str | Connection, *, force: bool = False, name: str =
     """Promote a mirror without a quiet time, and return its last status before the topics became writable."""
     with mirror_control(target, name) as control:
         return promote(control, force=force, quiet_s=0)
+
+
+def schema_record(subject: str, schema_id: int, version: int = 1, **fields: object) -> SchemasRecord:
+    """Return the record of `_schemas` that registers a schema."""
+    text = f'{{"type":"fixed","name":"F","size":{schema_id}}}'
+    value = {"subject": subject, "version": version, "id": schema_id, "schema": text, "deleted": False}
+    return SchemasRecord(SchemasKey(KeyType.SCHEMA, subject, version).encode(), encode(value | fields))
+
+
+def stored_schemas(bootstrap: str, tenant: str) -> str:
+    """Return all keys and values that a consumer of the tenant's `_schemas` can read, including uncommitted ones."""
+    consumer = Consumer(
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": "test",
+            "enable.partition.eof": True,
+            "isolation.level": "read_uncommitted",
+        }
+    )
+    with closing(consumer):
+        consumer.assign([TopicPartition(f"{tenant}._schemas", 0, OFFSET_BEGINNING)])
+        data = b""
+        while not (message := consumer.poll(60)).error():
+            data += message.key() + (message.value() or b"")
+        return data.decode()

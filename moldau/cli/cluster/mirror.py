@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -34,10 +35,11 @@ from moldau.client.mirrors.mirror_admin import (
     with_login,
 )
 from moldau.client.mirrors.status import MirrorStatus, progress_row, restart_advice, status_document
+from moldau.client.mirrors.topic_promotion import TopicsControl
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
-from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC, mirror_config
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, PROMOTED_TOPIC, SCHEMAS_TOPIC, STOPPING, mirror_config
 
 PROGRESS_S = 2.0  # the minimum interval between two "waiting" messages
 _SECONDS = NumberRange(0, 7 * 86400)
@@ -150,6 +152,7 @@ def alter(connection: Connection, output: str, name: str, reset: tuple[str, ...]
 
 
 @mirror.command()
+@click.option("--topics", metavar="REGEX", help="Promote only the topics whose whole name at the source matches.")
 @click.option("--force", is_flag=True, help="Do not wait for the source. What has not been copied is lost.")
 @limit_option("--quiet-time", _SECONDS, promotion.QUIET_S, "How long the source must be idle.", metavar="SECONDS")
 @_wait_option
@@ -164,17 +167,21 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
     \b
     Examples:
       moldau mirror promote old
+      moldau mirror promote old --topics 'billing-.*'
       moldau mirror promote old --force
     """
-    forcing = f"`moldau mirror promote {name} --force` accepts the loss of what has not been copied"
+    pattern = options["topics"]
+    forcing = f"`{_promote_command(name, pattern)} --force` accepts the loss of what has not been copied"
     hint = "run the command again to continue"
     if not force:
         hint = f"{_HINT_IDLE}. Then {hint}. If the source is gone, {forcing}"
     with _control(connection, name, options["wait"] + options["quiet_time"]) as control, _timeout_hint(hint):
-        first = control.status()
-        _confirm_promotion(name, first, force=force, yes=options["yes"])
+        was_forced = mirror_config(mirror_settings(control.brokers, name)).is_forced
+        promoted = _promoted_part(control, pattern)
+        first = promoted.status()
+        _confirm_promotion(name, first, force=force, yes=options["yes"], is_partial=promoted is not control)
         try:
-            last = promotion.promote(control, force=force, quiet_s=options["quiet_time"])
+            last = promotion.promote(promoted, force=force, quiet_s=options["quiet_time"])
         except promotion.ConflictingTopics as error:
             hint = f"run `moldau mirror repair {name}`, and then promote again. Otherwise, {forcing}"
             raise CliError(str(error), hint=hint) from None
@@ -188,14 +195,40 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
                 message(f"note: {printable(note)}")
         result = {
             "name": name,
-            "forced": mirror_config(mirror_settings(control.brokers, name)).is_forced,
+            "forced": was_forced or (force and first.state != PROMOTED),
+            "topics_pattern": pattern,
             "partitions": [progress_row(partition) for partition in last.partitions],
             "capped_offsets": control.offset_changes,
         }
     emit_object(output, result, lambda: _promotion_lines(result))
 
 
-def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bool) -> None:
+def _promote_command(name: str, pattern: str | None) -> str:
+    return f"moldau mirror promote {name}" + (f" --topics {shlex.quote(pattern)}" if pattern else "")
+
+
+def _promoted_part(control: ClusterMirrorControl, pattern: str | None) -> promotion.MirrorControl:
+    """Return the control for the topics that `--topics` names. Raise CliError if they cannot be promoted now."""
+    name = control.name
+    settings = mirror_settings(control.brokers, name)
+    config = mirror_config(settings)
+    if (config.state == STOPPING or config.promoting) and (pattern or "") != config.promoting:
+        hint = f"run `{_promote_command(name, config.promoting)}` first"
+        raise CliError(f"mirror {name} has an unfinished promotion", hint=hint)
+    if pattern is None or config.state == PROMOTED:
+        return control
+    with usage_errors("--topics", caught=(re.error, OverflowError, RecursionError)):
+        re.compile(pattern)
+    part = TopicsControl(control, config, pattern)
+    control.narrow = part.narrow
+    earlier = [key.removeprefix(PROMOTED_TOPIC) for key in settings if key.startswith(PROMOTED_TOPIC)]
+    if not (config.promoting or any(map(part.includes, [*control.status().topics, *earlier]))):
+        hint = f"the whole name at the source must match; see `moldau mirror status {name}`"
+        raise CliError(f"mirror {name} has no topic that matches {pattern}", hint=hint, code=Exit.NOT_FOUND)
+    return part
+
+
+def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bool, is_partial: bool = False) -> None:
     """Warn about the consequences of promoting a mirror, and ask for confirmation."""
     if current.state == PROMOTED:
         return
@@ -209,14 +242,19 @@ def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bo
     if current.state != MIRRORING:
         message("note: this mirror has already stopped, so it lacks what the source has received since then")
     loss = " What has not been copied is lost, and open transactions are aborted." if force else ""
-    confirm(
-        f"Stop mirror {name} for good, and make {count_text(len(current.topics), 'topic')} writable?{loss}", yes=yes
-    )
+    if current.prerequisites:
+        message("note: schemas stay read-only here until the whole mirror is promoted; register new ones at the source")
+    stopped = f"copying {some_of(list(current.topics))}" if is_partial else f"mirror {name}"
+    confirm(f"Stop {stopped} for good, and make {count_text(len(current.topics), 'topic')} writable?{loss}", yes=yes)
 
 
 def _promotion_lines(result: dict[str, Any]) -> Iterator[str]:
     """Yield the report of a mirror's promotion. The partitions are listed only if it was forced."""
-    yield f"Mirror {result['name']} is promoted{' by force' if result['forced'] else ''}. Its topics are writable."
+    how = " by force" if result["forced"] else ""
+    if pattern := result["topics_pattern"]:
+        yield f"The topics of mirror {result['name']} that match {pattern} are promoted{how}, and writable."
+    else:
+        yield f"Mirror {result['name']} is promoted{how}. Its topics are writable."
     if result["forced"] and (partitions := result["partitions"]):
         yield from table(list(partitions[0]), partitions)
         yield "SOURCE OFFSET is the last known end at the source, which may have received more records."

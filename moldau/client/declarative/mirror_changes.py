@@ -42,7 +42,7 @@ def check_mirrors(connection: Connection, changes: Sequence[PlannedChange]) -> N
     """Raise an error if a mirror's login file is invalid, or if the cluster does not support the planned mirrors."""
     for change in changes:
         if isinstance(change.value, MirrorItem):
-            with_login({}, change.value.login_file)
+            with_login(change.value.settings, change.value.login_file)
             with BrokerPool(connection) as brokers:
                 mirror_names(brokers)
 

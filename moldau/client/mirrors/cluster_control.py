@@ -46,6 +46,7 @@ class ClusterMirrorControl:
         self.brokers = BrokerPool(connection)
         self.offset_changes: list[str] = []  # a sentence for each group whose offsets were above the end
         self.notes: list[str] = []  # the notes of the latest status in which the mirror was still copying
+        self.narrow: Callable[[MirrorStatus], MirrorStatus] = lambda status: status  # can leave out unrelated topics
         self._timeout_s = timeout_s
         self._deadline: float | None = None
         self._on_wait = on_wait
@@ -61,8 +62,8 @@ class ClusterMirrorControl:
         self.brokers.close()
 
     def status(self) -> MirrorStatus:
-        status = mirror_status(self.brokers, self.name)
-        self._troubles = list(status.troubles) if status.state == MIRRORING else []
+        status = self.narrow(mirror_status(self.brokers, self.name))
+        self._troubles = list(status.troubles) if status.state == MIRRORING and not status.promoting else []
         if status.state == MIRRORING:
             self.notes = status.notes
         return status

@@ -19,13 +19,13 @@ from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.protocol.mirrors import (
     COPYING,
     MIRRORING,
-    SCHEMAS_TOPIC,
+    SEALED,
     STOPPED,
     STOPPING,
     WAITING,
     MirrorConfig,
+    PartitionReport,
     is_copied,
-    is_private_copy,
     is_selected,
     mirror_config,
 )
@@ -70,16 +70,21 @@ def fresh_status(control: ClusterMirrorControl) -> MirrorStatus:
         return [
             f"{partition.topic}-{partition.partition}: the source has not reported its offsets"
             for partition in status.partitions
-            if (not partition.problem if partition.state == WAITING else partition.check != check)
+            if _awaits_source(partition, check)
         ]
 
     return wait_for_status(control, outdated)
 
 
+def _awaits_source(partition: PartitionReport, check: str) -> bool:
+    """Return whether a partition has had neither a response nor an error since the `check` setting got this value."""
+    if partition.state == WAITING:
+        return not partition.problem
+    return partition.state != SEALED and partition.check != check
+
+
 def selects(config: MirrorConfig, topic: str) -> bool:
     """Return whether a mirror's patterns select the topic that has this name in the local cluster."""
-    if is_private_copy(config, topic):
-        return is_selected(config, SCHEMAS_TOPIC)
     prefix = config.tenant and config.tenant + NAME_SEPARATOR
     return topic.startswith(prefix) and is_selected(config, topic.removeprefix(prefix))
 

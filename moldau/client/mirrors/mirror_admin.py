@@ -38,7 +38,7 @@ def _public_keys() -> list[str]:
 
 def with_login(settings: Mapping[str, str], login_file: str | None) -> dict[str, str]:
     """Return a mirror's settings together with the login from a file of client settings, if one is given."""
-    return {**(login_settings(login_file) if login_file else {}), **settings}
+    return {**(login_settings(login_file, settings.get(SERVERS, "")) if login_file else {}), **settings}
 
 
 def mirror_names(brokers: BrokerPool) -> list[str]:

@@ -12,27 +12,39 @@ from moldau.client.config import from_java, properties_text, split_address
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 from moldau.core.protocol.mirrors import LOGIN
-from moldau.security.mirror_login import EXTENSIONS, LOGIN_KEYS, parse_login
+from moldau.security.mirror_login import (
+    AWS_MSK_IAM,
+    AWS_PROFILE,
+    AWS_REGION,
+    AWS_ROLE,
+    AWS_SESSION,
+    EXTENSIONS,
+    LOGIN_KEYS,
+    parse_login,
+)
 from moldau.security.sasl.jaas import jaas_options
 from moldau.security.tls.client_settings import SYSTEM_CAS, load_context
 
 _CONNECTION_PREFIXES = ("bootstrap.", "security.", "sasl.", "ssl.", "https.")
 _QUOTED = re.compile(r"""(["']).*\1\s*""", re.DOTALL)
+_MSK_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com")
+_AWS_OPTIONS = {"awsProfileName": AWS_PROFILE, "awsRoleArn": AWS_ROLE, "awsRoleSessionName": AWS_SESSION}
 _UNSUPPORTED = {
     "ssl.keystore.location": "convert the key store with `openssl pkcs12 -nodes`, and set ssl.keystore.type=PEM",
     "ssl.crl.location": "remove the setting to connect without a revocation list",
 }
 
 
-def login_settings(path: str | os.PathLike[str]) -> dict[str, str]:
+def login_settings(path: str | os.PathLike[str], servers: str = "") -> dict[str, str]:
     """Read a file of Java or librdkafka properties, and return the mirror settings `login` and `bootstrap.servers`.
 
     The login is empty for a source without TLS and SASL. The address is left out if the file has none. Properties
     that do not concern the connection are ignored. Raise ConfigError if the file is unreadable or unusable.
+    `servers` is the source's address, if it is given outside the file.
     """
     try:
         properties = _trimmed(parse_properties(properties_text(os.fspath(path))))
-        login = _login(properties)
+        login = _login(properties, servers or properties.get("bootstrap.servers", ""))
         if not (login or properties.get("bootstrap.servers") or properties.get("security.protocol")):
             raise ConfigError(
                 "the file has no connection setting; write lines such as security.protocol=SASL_SSL, "
@@ -46,8 +58,8 @@ def login_settings(path: str | os.PathLike[str]) -> dict[str, str]:
         raise ConfigError(f"{error.filename or path}: {why}") from None
     except (ConfigError, ValueError) as error:
         raise ConfigError(f"{path}: {error}") from None
-    if servers := properties.get("bootstrap.servers"):
-        addresses = map(split_address, servers.split(","))
+    if listed := properties.get("bootstrap.servers"):
+        addresses = map(split_address, listed.split(","))
         texts = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses)
         settings["bootstrap.servers"] = ",".join(texts)
     return settings
@@ -65,7 +77,7 @@ def _trimmed(properties: Mapping[str, str]) -> dict[str, str]:
     return trimmed
 
 
-def _login(properties: Mapping[str, str]) -> dict[str, str]:
+def _login(properties: Mapping[str, str], servers: str) -> dict[str, str]:
     """Return the TLS and SASL settings among a client's properties, with PEM texts in place of file names."""
     settings = from_java(properties)
     if settings.get("security.protocol", "").upper() == "PLAINTEXT":
@@ -79,6 +91,9 @@ def _login(properties: Mapping[str, str]) -> dict[str, str]:
     if settings.get("ssl.key.pem") == settings.get("ssl.certificate.pem"):  # one file has both
         settings.pop("ssl.key.pem", None)
     settings.setdefault("sasl.mechanism", settings.get("sasl.mechanisms", ""))
+    handler = properties.get("sasl.login.callback.handler.class", "")
+    if settings["sasl.mechanism"] == AWS_MSK_IAM or handler.startswith("software.amazon.msk."):
+        settings = _aws_settings(properties, servers) | settings | {"sasl.mechanism": AWS_MSK_IAM}
     extensions = [
         f"{name.removeprefix('extension_')}={value}"
         for name, value in jaas_options(properties.get("sasl.jaas.config", "")).items()
@@ -86,3 +101,14 @@ def _login(properties: Mapping[str, str]) -> dict[str, str]:
     ]
     settings[EXTENSIONS] = ",".join(extensions) or settings.get("sasl.oauthbearer.extensions", "")
     return {key: settings[key] for key in LOGIN_KEYS if settings.get(key)}
+
+
+def _aws_settings(properties: Mapping[str, str], servers: str) -> dict[str, str]:
+    """Translate the options of AWS's login module for Java, and take the region from the address."""
+    options = jaas_options(properties.get("sasl.jaas.config", ""))
+    if unsupported := [name for name in options if name.startswith("awsRole") and name not in _AWS_OPTIONS]:
+        raise ConfigError(f"a mirror cannot use {unsupported[0]}: put it into an AWS profile, and set awsProfileName")
+    settings = {key: options[name] for name, key in _AWS_OPTIONS.items() if name in options}
+    if host := _MSK_HOST.search(servers):
+        settings[AWS_REGION] = host[1]
+    return settings

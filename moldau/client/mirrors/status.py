@@ -5,9 +5,10 @@ This module does no I/O.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -29,9 +30,10 @@ from moldau.core.protocol.mirrors import (
     SyncReport,
 )
 
-_WORST_FIRST = (STOPPED, WAITING, COPYING, ORPHANED, SEALED)
 _UNREACHABLE = (ProblemCode.SOURCE_UNREACHABLE, ProblemCode.LOGIN_REJECTED)
 _DELAYS_PROMOTION = (ProblemCode.OUTDATED_GROUPS, ProblemCode.PENDING_OFFSETS)
+EXCLUDED = "excluded"
+_WORST_FIRST = (STOPPED, WAITING, COPYING, ORPHANED, EXCLUDED, SEALED)
 _REPAIR = (
     "`moldau mirror repair {name}` deletes the local topic and copies it again. "
     "Check the source first, because the local topic may be the only good copy"
@@ -47,6 +49,7 @@ _NEXT_STEPS: dict[str, str] = {
     ProblemCode.NO_SOURCE_LEADER: "start the source's brokers that are down",
     ProblemCode.LOCAL_BROKER_DOWN: "`moldau cluster health` shows the brokers that are down",
     ProblemCode.NEEDS_REPAIR: _REPAIR,
+    ProblemCode.STOPPING_TOPICS: "`moldau mirror promote {name} --topics {pattern}` makes them writable",
     ProblemCode.STOPPING: "`moldau mirror promote {name}` makes its topics writable",
     ProblemCode.STARTING: "run `moldau mirror status {name}` in a few seconds",
 }
@@ -62,6 +65,9 @@ class MirrorStatus:
     complete_digest: str = ""  # the setting `complete.digest`: a hash of the end offsets of the complete copy
     silent_brokers: tuple[int, ...] = ()  # the live brokers that gave no report
     active_groups: tuple[str, ...] = ()  # the copied groups that had members at the source at the last contact
+    promoting: str = ""  # the pattern of the topics that all brokers have stopped ahead of the others
+    active_topics: Mapping[str, list[str]] = field(default_factory=dict)  # the topics of each of the `active_groups`
+    prerequisites: Sequence[PartitionReport] = ()  # partitions that a promotion waits for, but does not promote
 
     @property
     def topics(self) -> dict[str, list[PartitionReport]]:
@@ -112,7 +118,7 @@ class MirrorStatus:
         general = set(reasons)
         reasons += (
             f"{part.topic}-{part.partition}: {why}"
-            for part in self.partitions
+            for part in (*self.partitions, *self.prerequisites)
             if (why := _missing(part, check)) and why not in general
         )
         if any(job.check != check for job in self.jobs):
@@ -161,6 +167,8 @@ def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]
         [partitions[key] for key in sorted(partitions)],
         jobs,
         complete_digest=digest,
+        promoting=min(report.promoting for report in reports),
+        active_topics={group: topics for report in reports for group, topics in report.active_topics.items()},
         silent_brokers=tuple(failures),
         active_groups=tuple(sorted({group for report in reports for group in report.active_groups})),
     )
@@ -186,16 +194,22 @@ def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> di
             {
                 "topic": topic,
                 "partitions": len(partitions),
-                "state": min((partition.state for partition in partitions), key=_WORST_FIRST.index),
+                "state": min(map(_shown_state, partitions), key=_WORST_FIRST.index),
                 **_lag(partitions),
             }
             for topic, partitions in status.topics.items()
         ],
-        "partitions": [{**progress_row(part), "state": part.state, **_lag([part])} for part in status.partitions],
+        "partitions": [
+            {**progress_row(part), "state": _shown_state(part), **_lag([part])} for part in status.partitions
+        ],
         "problems": problems,
         "conflicts": status.conflicts,
         "notes": status.notes,
     }
+
+
+def _shown_state(partition: PartitionReport) -> str:
+    return EXCLUDED if partition.is_excluded else partition.state
 
 
 def restart_advice(name: str) -> str:
@@ -241,6 +255,8 @@ def problem_rows(name: str, status: MirrorStatus) -> list[dict[str, Any]]:
         if part.problem:
             code = ProblemCode.NEEDS_REPAIR if part.state == STOPPED else reported_code(part.problem_code, part.problem)
             codes.setdefault(part.problem, code)
+    if status.promoting:
+        codes["some topics have stopped copying"] = ProblemCode.STOPPING_TOPICS
     if status.state == STOPPING:
         codes = {"the mirror has stopped copying": ProblemCode.STOPPING}
     elif not codes and (
@@ -251,7 +267,7 @@ def problem_rows(name: str, status: MirrorStatus) -> list[dict[str, Any]]:
         {
             "problem": text,
             "partitions": [f"{partition.topic}-{partition.partition}" for partition in troubles.get(text, ())],
-            "next_step": _NEXT_STEPS.get(code, "").format(name=name) or None,
+            "next_step": _NEXT_STEPS.get(code, "").format(name=name, pattern=shlex.quote(status.promoting)) or None,
             "code": str(code),
         }
         for text, code in codes.items()

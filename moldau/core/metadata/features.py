@@ -34,6 +34,7 @@ MIRROR_VERSION = "moldau.mirror.version"
 METADATA_LEVEL = 30
 KRAFT_LEVEL = 1  # at this level, the voters are stored in the log and have directory ids
 TRANSACTION_LEVEL = 2  # KIP-890
+MIRROR_LEVEL = 2  # at this level, a broker selects a tenant's schemas, and promotes some of a mirror's topics
 
 SUPPORTED = {
     METADATA_VERSION: FeatureRange(METADATA_LEVEL, METADATA_LEVEL),
@@ -47,7 +48,7 @@ SUPPORTED = {
 # All features that this release supports. `node_features` selects the ones that a node registers with.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # added to the features in a broker's registration
-MIRRORS = {MIRROR_VERSION: FeatureRange(0, 1)}
+MIRRORS = {MIRROR_VERSION: FeatureRange(0, MIRROR_LEVEL)}
 REMOTE_STORAGE = {REMOTE_STORAGE_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("streams.version",)  # features that only Apache Kafka has

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.net.blocking_calls import BlockingCalls
-from moldau.core.net.foreign_cluster import ForeignCluster, version_problem
+from moldau.core.net.foreign_cluster import ForeignCluster
 from moldau.core.net.node_client import NodeAddress, ReconnectBackoff, RequestFailure, RequestOutcome
 from moldau.core.net.node_connection import NodeConnection
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
@@ -231,8 +231,8 @@ class _ManagedConnection:
                 await self._log_in(channel, password)
             response = await self._exchange(channel, ApiVersionsRequest(), 0)
             channel.versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
-            if foreign is not None and (problem := version_problem(channel.versions)):
-                raise _ConnectFailed(RequestFailure.LOST, problem)
+            if foreign is not None:
+                foreign.versions[self._to] = channel.versions
         except BaseException:
             channel.close()
             raise

@@ -23,6 +23,8 @@ class ProblemCode(StrEnum):
     NEEDS_REPAIR = "needs_repair"
     STARTING = "starting"
     STOPPING = "stopping"
+    STOPPING_TOPICS = "stopping_topics"
+    UNSUPPORTED_API = "unsupported_api"
     OTHER = "other"
 
 

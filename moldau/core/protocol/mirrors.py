@@ -22,7 +22,13 @@ SOURCE_TENANTS = "status.tenants"
 AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
 SCHEMAS_TOPIC = "_schemas"
-_PRIVATE_PREFIX = "__mirror."  # no tenant can have this prefix
+SELECTS_SCHEMAS = "status.schemas.selected"
+# A mirror gets a setting for each topic that was promoted ahead of the others. Its key is this prefix plus the topic's
+# name, and its value is the pattern of that promotion.
+PROMOTED_TOPIC = "status.promoted."
+# Setting PROMOTING to a pattern stops the matching topics. Setting PROMOTE to the same pattern makes them writable.
+PROMOTING = "promoting.topics"
+PROMOTE = "promote.topics"
 SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
@@ -51,7 +57,7 @@ MIRRORING, STOPPING, PROMOTED = STATES = ("mirroring", "stopping", "promoted")
 WAITING = "waiting"  # the source has not confirmed that it has the same records
 COPYING = "copying"
 STOPPED = "stopped"  # the partition cannot continue until its topic is copied again
-ORPHANED = "orphaned"  # the topic was deleted at the source
+ORPHANED = "orphaned"  # the topic was deleted at the source, or is excluded
 SEALED = "sealed"  # the mirror is stopping, no transaction is open, and all in-sync replicas are equal
 
 
@@ -74,7 +80,7 @@ class MirrorConfig:
     excluded_topics: str = option(
         "topics.exclude",
         r"__amazon_msk_.*|_confluent(?!-ksql)[-_].*|__?redpanda\..*",
-        doc="A regular expression for topics that are left out.",
+        doc="A regular expression for topics that are left out. An existing copy gets no further records.",
     )
     transient_topics: str = option(
         "topics.transient",
@@ -92,10 +98,10 @@ class MirrorConfig:
         doc="With `tenant` and `topics`, a regular expression for subjects that the tenant gets in addition to the "
         "subjects of its topics.",
     )
-    copies_raw_schemas: bool = option(
-        "schemas.raw",
-        False,
-        doc="With `tenant` and `topics`, whether the tenant gets the topic `_schemas` with all schemas of the source.",
+    scans_records: bool = option(
+        "schemas.scan",
+        True,
+        doc="With `tenant` and `topics`, whether the records are read to find the schemas that they use.",
     )
     replication_factor: int = int32_option(
         "replication.factor",
@@ -113,6 +119,7 @@ class MirrorConfig:
     )
     copies_acls: bool = option("sync.acls", True, doc="Whether ACLs are copied. Turning it off keeps earlier copies.")
     state: str = option("state", MIRRORING, choices=STATES, internal=True, doc="How far the promotion has come.")
+    promoting: str = option(PROMOTING, "", internal=True, doc="The pattern of an unfinished promotion of some topics.")
     is_forced: bool = option("forced", False, internal=True, doc="Whether the promotion may have lost records.")
     check: str = option(
         "check",
@@ -127,6 +134,9 @@ class MirrorConfig:
     cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
     source_tenants: tuple[str, ...] = option(SOURCE_TENANTS, (), internal=True, doc="The source's tenants.")
     schemas_ids: tuple[str, ...] = option(SCHEMAS_IDS, (), internal=True, doc="NAME:ID of each tenant in `_schemas`.")
+    selects_schemas: bool = option(
+        SELECTS_SCHEMAS, False, internal=True, doc="Whether the tenant's `_schemas` is a selection. It is never reset."
+    )
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
 
@@ -136,35 +146,40 @@ def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
     return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
-def selects_schemas(config: MirrorConfig) -> bool:
-    """Return whether a mirror gives its tenant only some of the source's schemas."""
-    return bool(config.tenant) and config.topics != ALL_TOPICS and not config.copies_raw_schemas
-
-
-def private_schemas_topic(tenant: str, tenant_id: str) -> str:
-    """Return the name of the copy of `_schemas` that is kept for a tenant, but that the tenant cannot read.
-
-    The name contains the tenant's id, so that a later tenant with the same name gets nothing from this copy.
-    """
-    return f"{_PRIVATE_PREFIX}{tenant}.{tenant_id}.{SCHEMAS_TOPIC}"
-
-
-def is_private_copy(config: MirrorConfig, topic: str) -> bool:
-    """Return whether a local topic is the copy of `_schemas` that a mirror keeps outside its tenant."""
-    return bool(config.tenant) and topic.startswith(f"{_PRIVATE_PREFIX}{config.tenant}.")
-
-
 def is_selected(config: MirrorConfig, topic: str) -> bool:
     """Return whether a mirror's patterns select the topic that has this name at the source.
 
     The schemas topics of the cluster and of its tenants are selected even if `topics` does not match them.
     """
-    if selects_schemas(config) and topic.startswith(_PRIVATE_PREFIX):
-        return False
     tenant, _, own_name = topic.partition(".")
     has_schemas = topic == SCHEMAS_TOPIC or (own_name == SCHEMAS_TOPIC and tenant in config.source_tenants)
     is_included = has_schemas or re.fullmatch(config.topics, topic) is not None
     return is_included and not re.fullmatch(config.excluded_topics, topic)
+
+
+def source_name(config: MirrorConfig, local_topic: str) -> str:
+    """Return the name that a copied topic has at the source."""
+    return local_topic.removeprefix(f"{config.tenant}.") if config.tenant else local_topic
+
+
+def matches(config: MirrorConfig, pattern: str, local_topic: str) -> bool:
+    """Return whether a pattern matches the name that a copied topic has at the source."""
+    return re.fullmatch(pattern, source_name(config, local_topic)) is not None
+
+
+def is_excluded(config: MirrorConfig, local_topic: str) -> bool:
+    """Return whether `topics.exclude` names a copied topic."""
+    return matches(config, config.excluded_topics, local_topic)
+
+
+def is_stopping(config: MirrorConfig, local_topic: str) -> bool:
+    """Return whether the promotion of a copied topic has begun."""
+    return config.state != MIRRORING or matches(config, config.promoting, local_topic)
+
+
+def follows_source(config: MirrorConfig, local_topic: str) -> bool:
+    """Return whether a mirror still updates its copy of a topic."""
+    return not (is_stopping(config, local_topic) or is_excluded(config, local_topic))
 
 
 def is_copied(config: MirrorConfig, key: str) -> bool:
@@ -180,6 +195,7 @@ class MirrorProblem:
     conflict: str = ""
     is_note: bool = False  # a note informs the operator, and leaves the mirror healthy
     code: str = ""  # a ProblemCode
+    topic: str = ""  # the only local topic that is affected, if there is one
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,6 +223,7 @@ class PartitionReport:
     source_offset: int = -1  # the source's last known high watermark
     lag_ms: int = -1  # the copy has everything that the source had this long ago
     last_timestamp_ms: int = -1  # the time of the newest copied records
+    is_excluded: bool = False
     open_transactions: int = 0
     aborted_transactions: int = 0  # the open transactions that the promotion has aborted
     check: str | None = None  # the value of the mirror's `check` setting when `source_offset` was last requested
@@ -227,3 +244,5 @@ class BrokerReport:
     jobs: list[SyncReport]  # the controller's job, and this broker's jobs
     active_groups: list[str] = field(default_factory=list)  # copied groups that have members at the source
     complete_digest: str = ""  # the value of the mirror's setting `complete.digest`
+    promoting: str = ""  # the value of the mirror's setting PROMOTING
+    active_topics: dict[str, list[str]] = field(default_factory=dict)  # the topics of each of the `active_groups`

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from moldau.core.protocol.stored.schemas import KeyType
 from moldau.registry.changes import data_contracts
 from moldau.registry.changes.compatibility_messages import difference, format_reason, old_schema, settings
-from moldau.registry.store.records import KeyType
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.serialization.schemas import ParsedSchema

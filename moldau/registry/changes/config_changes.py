@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from moldau.registry import errors, subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord, encode
+from moldau.core.protocol.stored.subjects import DEFAULT_CONTEXT, QualifiedSubject
+from moldau.registry import errors
 from moldau.registry.changes import data_contracts, schema_changes
 from moldau.registry.changes.schema_changes import RegistryDecision, check_writable, set_records, unset_records
 from moldau.registry.errors import RegistryError
-from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode
 from moldau.registry.store.state import DEFAULT_LEVEL, RegistryState
-from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 
 LEVELS = frozenset(
     {"NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"}

@@ -9,13 +9,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from moldau.registry import errors, subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import TENANT, KeyType, SchemasKey, SchemasRecord, digest_of, encode
+from moldau.core.protocol.stored.subjects import context_of
+from moldau.registry import errors
 from moldau.registry.changes import compatibility, data_contracts
 from moldau.registry.errors import RegistryError
-from moldau.registry.store.records import TENANT, KeyType, SchemasKey, SchemasRecord, encode
 from moldau.registry.store.schema_parser import SchemaParser
-from moldau.registry.store.state import RegistryState, SchemaVersion, digest_of
-from moldau.registry.subjects import context_of
+from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.serialization.registry_client import SchemaReference
 from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro import AvroSchema

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
 from moldau.client.permissions import ALL_PERMISSIONS, Permissions
-from moldau.registry import subjects
+from moldau.core.protocol.stored import subjects
 from moldau.registry.errors import RegistryError, store_error
 from moldau.security.acl import AclOperation
 from moldau.worker.authentication import UNAUTHORIZED, foreign_cluster_id

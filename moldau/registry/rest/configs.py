@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.registry import subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import KeyType
 from moldau.registry.changes import config_changes
 from moldau.registry.errors import LEVEL_NOT_SET, MODE_NOT_SET, RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
-from moldau.registry.store.records import KeyType
 from moldau.security.acl import AclOperation
 
 

@@ -6,14 +6,15 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from moldau.registry import errors, subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.subjects import DEFAULT_CONTEXT, QualifiedSubject
+from moldau.registry import errors
 from moldau.registry.changes.schema_changes import SubmittedSchema
 from moldau.registry.errors import RegistryError
 from moldau.registry.rest.auth import Caller
 from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.registry.store.tenant_records import TenantKey
 from moldau.registry.store.topic import RegistryView
-from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 from moldau.security.acl import AclOperation
 from moldau.serialization.registry_client import SchemaReference
 from moldau.worker.rest import RestError, RestRequest

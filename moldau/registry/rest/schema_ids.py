@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from moldau.core.protocol.stored.subjects import QualifiedSubject, context_of, parse
 from moldau.registry import errors
 from moldau.registry.changes import schema_changes
 from moldau.registry.errors import RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.rest.schema_json import raw_response, schema_fields
 from moldau.registry.store.state import SchemaVersion
-from moldau.registry.subjects import QualifiedSubject, context_of, parse
 from moldau.security.acl import AclOperation
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from moldau.core.protocol.stored.subjects import qualify
 from moldau.registry import errors
 from moldau.registry.rest.media_types import content_type
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.store.state import SchemaVersion
-from moldau.registry.subjects import qualify
 from moldau.serialization.registry_client import SchemaReference
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.worker.rest import RestResponse

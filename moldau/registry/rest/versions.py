@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from moldau.core.protocol.stored.subjects import ANY_CONTEXT, matches
 from moldau.registry import errors
 from moldau.registry.changes import data_contracts, schema_changes
 from moldau.registry.rest.request_context import RegistryRequest, submitted_schema
 from moldau.registry.rest.schema_json import raw_response, version_json
 from moldau.registry.store.state import RegistryState, SchemaVersion
-from moldau.registry.subjects import ANY_CONTEXT, matches
 from moldau.security.acl import AclOperation
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 
-from moldau.registry import subjects
+from moldau.core.protocol.stored import subjects
 from moldau.registry.errors import invalid_schema
 from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.serialization.registry_client import SchemaReference

@@ -5,9 +5,6 @@ One thread replays while others read; the values that readers get never change.
 
 from __future__ import annotations
 
-import base64
-import binascii
-import hashlib
 import logging
 import uuid
 from collections.abc import Iterable, Iterator, Mapping
@@ -16,17 +13,30 @@ from functools import cached_property
 from typing import Any
 
 from moldau.client.grouping import grouped
-from moldau.registry import subjects
-from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode, parse_key, parse_value
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import (
+    KeyType,
+    SchemasKey,
+    SchemasRecord,
+    digest_of,
+    parse_key,
+    parse_value,
+    stored_digest,
+)
+from moldau.core.protocol.stored.subjects import (
+    ANY_CONTEXT,
+    DEFAULT_CONTEXT,
+    GLOBAL_CONTEXT,
+    QualifiedSubject,
+    context_of,
+)
 from moldau.registry.store.tenant_records import TenantKey, from_stored, size_of
-from moldau.registry.subjects import ANY_CONTEXT, DEFAULT_CONTEXT, GLOBAL_CONTEXT, QualifiedSubject, context_of
 from moldau.serialization.registry_client import SchemaReference
 
 logger = logging.getLogger("moldau.registry")
 
 DEFAULT_LEVEL = "BACKWARD"
 DEFAULT_MODE = "READWRITE"
-DIGEST_BYTES = 16
 
 
 @dataclass(frozen=True)
@@ -59,31 +69,11 @@ class SchemaVersion:
     @cached_property
     def digest(self) -> bytes:
         """The hash of the schema's content, which also serves as its GUID."""
-        try:
-            stored = base64.b64decode(self.fields.get("md5") or "", validate=True)
-        except (binascii.Error, TypeError, ValueError):
-            stored = b""
-        if len(stored) == DIGEST_BYTES:
-            return stored
-        return digest_of(self.text, self.references, self.metadata, self.rule_set)
+        return stored_digest(self.fields) or digest_of(self.text, self.references, self.metadata, self.rule_set)
 
     @property
     def guid(self) -> str:
         return str(uuid.UUID(bytes=self.digest))
-
-
-def digest_of(text: str, references: tuple[SchemaReference, ...], metadata: Any, rule_set: Any) -> bytes:
-    """Return the MD5 hash of a schema's content.
-
-    It matches the hash of Confluent's registry, except for schemas with metadata or rules.
-    """
-    hashed = hashlib.md5(text.encode(), usedforsecurity=False)
-    for ref in references:
-        hashed.update(ref.name.encode() + ref.subject.encode() + ref.version.to_bytes(4, "big", signed=True))
-    for extra in (metadata, rule_set):
-        if extra:
-            hashed.update(encode(extra))
-    return hashed.digest()
 
 
 class RegistryState:
@@ -238,7 +228,7 @@ class RegistryState:
     def _clear(self, scope: str | None) -> None:
         """Permanently remove the soft-deleted versions of a subject, a context or the whole registry."""
         for name, versions in list(self._subjects.items()):
-            if _in_scope(name, scope):
+            if subjects.in_scope(name, scope):
                 for version in list(versions.values()):
                     if version.is_deleted:
                         self._remove(*version.place)
@@ -269,7 +259,7 @@ class RegistryState:
 
     def has_subjects(self, scope: str | None) -> bool:
         """Return whether a subject or context has a version that is not deleted. None means the whole registry."""
-        return any(_in_scope(name, scope) for name in self.subjects())
+        return any(subjects.in_scope(name, scope) for name in self.subjects())
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[SchemaVersion]:
         """Return a subject's versions, oldest first. `deleted` includes soft-deleted versions."""
@@ -393,11 +383,3 @@ def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> Sche
         fields=fields,
         stored_at_ms=stored_at_ms,
     )
-
-
-def _in_scope(subject: str, scope: str | None) -> bool:
-    """Return whether `scope` is this subject, its context, or None for the whole registry."""
-    if scope is None or subject == scope:
-        return True
-    wanted = subjects.parse(scope)
-    return not wanted.name and wanted.context == context_of(subject)

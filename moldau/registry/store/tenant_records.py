@@ -18,12 +18,12 @@ import re
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from moldau.registry import subjects
-from moldau.registry.store.records import SchemasRecord, encode, parse_value
-from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import SchemasRecord, encode, parse_value
+from moldau.core.protocol.stored.subjects import DEFAULT_CONTEXT, TENANT_CONTEXT_PREFIX, QualifiedSubject
 from moldau.serialization.wire_format import UNIQUE_IDS_FROM
 
-MARK = ".__tenant."
+MARK = TENANT_CONTEXT_PREFIX
 RECORD_OVERHEAD = 512  # bytes that each record adds to a tenant's usage, besides its key and value
 IDS_FROM, IDS_UNTIL = UNIQUE_IDS_FROM, 2_000_000_000
 

@@ -12,8 +12,8 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.stored.schemas import SchemasRecord
 from moldau.registry.errors import TOO_LARGE, RegistryError
-from moldau.registry.store.records import SchemasRecord
 
 TRANSACTION_MS = 10_000
 LINGER_MS = 0

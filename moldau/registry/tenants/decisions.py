@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from moldau.registry import errors, subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord, encode, parse_key
+from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision
-from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode, parse_key
 from moldau.registry.store.state import RegistryState
 from moldau.registry.store.tenant_records import MARK, TenantKey, from_stored, size_of, to_stored
 from moldau.registry.store.topic import RegistryView

@@ -30,7 +30,7 @@ from urllib.parse import urlsplit
 
 from moldau.core.base.errors import some_of
 from moldau.core.base.ids import uuid_from_text
-from moldau.registry import subjects
+from moldau.core.protocol.stored import subjects
 from moldau.registry.errors import AMBIGUOUS_ID, RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.rest.schema_ids import parse_guid, versions_in_path

@@ -10,9 +10,9 @@ from __future__ import annotations
 import base64
 from dataclasses import replace
 
-from moldau.registry import subjects
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.subjects import DEFAULT_CONTEXT, QualifiedSubject
 from moldau.registry.store.state import RegistryState, SchemaVersion
-from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 
 SHARED_CONTEXT = ".shared."
 PARTS = ("-key", "-value")

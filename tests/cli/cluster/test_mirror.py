@@ -13,7 +13,9 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.cli.cluster.mirror import _confirm_promotion
+from moldau.cli.common.errors import Exit
 from moldau.client.mirrors.status import MirrorStatus
+from moldau.core.base.errors import KafkaError
 from moldau.core.offline.topic_reader import stored_layout
 from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, MirrorProblem, SyncReport
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -245,3 +247,24 @@ def test_three_brokers_notice_a_frozen_source_and_promote_after_a_failover(tmp_p
         finally:
             os.kill(old.pid, signal.SIGCONT)
         moldau(new, "produce red.orders", stdin="b\n")
+
+
+def test_topics_are_promoted_one_team_at_a_time(old: ThreadedBroker, new: ThreadedBroker) -> None:
+    moldau(old, "produce payments", stdin="p\n")
+    moldau(new, f"mirror create old --from {old.bootstrap}")
+    promote = "mirror promote old --yes --quiet-time 0"
+    assert "no topic that matches ord" in moldau(new, f"{promote} --topics ord", Exit.NOT_FOUND)
+    moldau(new, f"{promote} --topics (", Exit.USAGE)
+    for _ in range(2):
+        assert "that match ord.* are promoted, and writable" in moldau(new, f"{promote} --topics ord.*")
+    moldau(new, "produce orders", stdin="c\n")
+    moldau(old, "produce payments", stdin="q\n")
+    assert wait_until_caught_up(new.bootstrap).copied_offsets == {("payments", 0): 2}
+    with mirror_control(new.bootstrap) as control:
+        control.alter({"promoting.topics": "pay.{5}"})
+        with pytest.raises(KafkaError, match="unfinished promotion"):
+            control.alter({"state": "stopping"})
+    assert "--topics 'pay.{5}'" in moldau(new, "mirror status old", Exit.CHECK_FAILED)
+    assert "--topics 'pay.{5}'" in moldau(new, promote, 1)
+    assert "by force" in moldau(new, promote + " --topics pay.{5} --force")
+    assert "by force" not in moldau(new, promote)

@@ -46,7 +46,7 @@ def test_values_are_trimmed_except_for_librdkafkas_password(tmp_path: Path) -> N
         ("sasl.password='marked' ", "sasl.password is in quotes"),
         ('security.protocol="SSL"', "security.protocol is in quotes"),
         ("sasl.password=marked", "needs security.protocol"),
-        (f"{SASL}sasl.mechanism=AWS_MSK_IAM", "must be PLAIN, SCRAM"),
+        (f"{SASL}sasl.mechanism=GSSAPI", "must be PLAIN, SCRAM"),
         (f"{SASL}sasl.mechanism=PLAIN", "needs sasl.username"),
         (f"{SASL}sasl.oauthbearer.token.endpoint.url=file:token", "reads no token file"),
         (f"{SASL}ssl.ca.location=missing.pem", "missing.pem: No such file"),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey
 from moldau.registry.changes import config_changes, schema_changes
-from moldau.registry.store.records import KeyType, SchemasKey
 from tests.support.registry.memory_registry import MemoryTopic, done, refused, register
 
 

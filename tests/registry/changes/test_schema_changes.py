@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord
 from moldau.registry.changes import config_changes, schema_changes
 from moldau.registry.changes.schema_changes import SubmittedSchema
 from moldau.registry.errors import RegistryError
-from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord
 from moldau.serialization.registry_client import SchemaReference
 from tests.support.registry.memory_registry import MemoryTopic, done, record, refused, register
 

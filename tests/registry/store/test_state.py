@@ -6,7 +6,7 @@ import hashlib
 import uuid
 from typing import Any
 
-from moldau.registry.store.records import KeyType, SchemasKey
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey
 from moldau.registry.store.state import RegistryState
 from tests.support.registry.memory_registry import MemoryTopic
 

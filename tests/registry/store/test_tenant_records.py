@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.store.records import SchemasRecord
+from moldau.core.protocol.stored.schemas import SchemasRecord
 from moldau.registry.store.state import RegistryState
 from moldau.registry.store.tenant_records import TenantKey, from_stored, to_stored
 

@@ -9,7 +9,7 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
-from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord, encode
 from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.store.writer import SchemasWriter
 

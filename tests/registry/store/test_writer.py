@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.config import Connection
+from moldau.core.protocol.stored.schemas import SchemasRecord
 from moldau.registry.errors import RegistryError
-from moldau.registry.store.records import SchemasRecord
 from moldau.registry.store.topic import ensure_topic
 from moldau.registry.store.writer import SchemasWriter, WriteOutcomeUnknown
 

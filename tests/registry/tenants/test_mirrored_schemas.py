@@ -19,6 +19,7 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
+from moldau.core.server.mirror import metadata_sync
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState
@@ -199,25 +200,31 @@ def test_two_teams_get_only_their_own_schemas_and_groups(sites) -> None:
     with pytest.raises(RegistryRejected, match="not found"):
         new.red.request("GET", "/schemas/ids/2")
     for team in ("red", "blue"):
-        assert topics_and_groups(new, team) == ([f"{team}-orders"], [f"{team}-billing"])
+        assert topics_and_groups(new, team) == (["_schemas", f"{team}-orders"], [f"{team}-billing"])
 
 
 @pytest.mark.slow
-def test_a_tenant_loses_its_raw_copy_but_keeps_the_schemas_in_use(sites) -> None:
-    """With `schemas.raw`, a mirror stores what release 0.5 stored."""
+def test_running_registries_follow_the_cleaning_of_a_raw_copy(sites, monkeypatch, request) -> None:
     old, new = sites
     for subject, schema in (("com.red.Order", '"int"'), ("orders-key", '"long"'), ("secret-value", '"bytes"')):
         old.operator.register(subject, schema)
     write_record(old, "orders", 1)
-    start_mirror(new.bootstrap, old.bootstrap, {"tenant": "red", "topics": "orders", "schemas.raw": "true"})
-    wait_until_caught_up(new.bootstrap)
-    wait_for_subjects(new.red, "com.red.Order", "orders-key", "secret-value")
-    assert topics_and_groups(new, "red") == (["_schemas", "orders"], [])
-    with mirror_control(new.bootstrap) as control:
-        control.alter({"schemas.raw": "false"})
-    wait_for_subjects(new.red, "com.red.Order", "orders-key")
+    with monkeypatch.context() as before_upgrade:
+        before_upgrade.setattr(metadata_sync, "outdated_brokers", lambda _: ["1"])
+        start_mirror(new.bootstrap, old.bootstrap, {"tenant": "red", "topics": "orders"})
+        assert "until all brokers are upgraded" in str(wait_until_caught_up(new.bootstrap).notes)
+        login = new.login | {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "red/ann"}
+        own_registry = RegistryServer(Connection.build(None, "", overrides=login), RegistrySettings(port=0))
+        request.addfinalizer(own_registry.close)
+        own_registry.start()
+        own = RegistryClient(own_registry.url, user="red/ann", password="secret")
+        request.addfinalizer(own.close)
+        for client in (new.red, own):
+            wait_for_subjects(client, "com.red.Order", "orders-key", "secret-value")
+    for client in (new.red, own):
+        wait_for_subjects(client, "com.red.Order", "orders-key")
     old.operator.register("com.red.Order", '"double"')
     promote_mirror(new.bootstrap)
-    wait_until(lambda: is_writable(new.red), "the tenant's schemas are writable")
-    assert [new.red.schema(id).text for id in (1, 2, 4)] == ['"int"', '"long"', '"double"']
-    assert topics_and_groups(new, "red") == (["orders"], [])
+    for client in (new.red, own):
+        wait_until(partial(is_writable, client), "the tenant's schemas are writable")
+        assert [client.schema(id).text for id in (1, 2, 4)] == ['"int"', '"long"', '"double"']

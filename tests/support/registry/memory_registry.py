@@ -14,11 +14,11 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
+from moldau.core.protocol.stored.schemas import SchemasRecord
 from moldau.registry.changes import schema_changes
 from moldau.registry.changes.schema_changes import RegistryDecision, SubmittedSchema, leader_record
 from moldau.registry.errors import RegistryError
 from moldau.registry.leader.election import NotRegistryLeader
-from moldau.registry.store.records import SchemasRecord
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState
 from moldau.registry.store.topic import RegistryView

@@ -15,9 +15,10 @@ from moldau.core.base.errors import some_of
 from moldau.core.base.ids import UUID_SIZE
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.mirrors.mirrored_topics import topics_of
+from moldau.core.metadata.mirrors.mirrored_topics import name_prefix, promoted_topics, topics_of
+from moldau.core.metadata.mirrors.team_acls import TeamAcls
 from moldau.core.metadata.security.acls import acl_problem, has_filter_only_value
-from moldau.core.protocol.mirrors import ALL_TOPICS, MirrorConfig, MirrorProblem
+from moldau.core.protocol.mirrors import ALL_TOPICS, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, matches
 from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
 from moldau.security.acl import ANY_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import format_acl
@@ -37,13 +38,22 @@ class AclSync:
     """Compares the ACLs of a mirror's source with this cluster's ACLs. `notes` collects messages for the operator."""
 
     def __init__(
-        self, image: MetadataImage, mirror: str, config: MirrorConfig, unrelated: Mapping[str, Tenant]
+        self,
+        image: MetadataImage,
+        mirror: str,
+        config: MirrorConfig,
+        unrelated: Mapping[str, Tenant],
+        consumed: Mapping[str, set[str]],
     ) -> None:
         self._unrelated = unrelated  # the local tenants that the source does not have
         self._image = image
         self._mirror = mirror
         self._config = config
-        self._topics = sorted(topic.name for topic in topics_of(image, mirror))
+        self._consumed = consumed  # the topics of the source's groups, for a mirror of selected topics into a tenant
+        promoted = promoted_topics(image, mirror)
+        patterns = set(promoted.values())
+        self._topics = sorted({*promoted, *(topic.name for topic in topics_of(image, mirror))})
+        self._moved = {name for name in self._topics if any(matches(config, pattern, name) for pattern in patterns)}
         self.notes: list[MirrorProblem] = []
 
     def steps(
@@ -63,7 +73,9 @@ class AclSync:
         early = (acl for acl in wanted if (tenant := _confining_tenant(acl)) and is_missing_tenant(tenant))
         wanted = self._without(wanted, early, "these ACLs are copied once their users' tenants exist here")
         wanted = self._without_lockout(wanted, allows_everyone=allows_everyone)
-        kept, stored = set(wanted), set(self._image.acls.values())
+        stored = set(self._image.acls.values())
+        moved = self._of_moved_teams({*stored, *wanted})
+        kept = (set(wanted) - moved) | (stored & moved)
         extra = {id: acl for id, acl in self._image.acls.items() if acl not in kept}
         revoked = {id: acl for id, acl in extra.items() if id == self._id(acl)}
         local = set(extra.values()).difference(revoked.values(), named)
@@ -83,12 +95,32 @@ class AclSync:
         of_topics = self._on_mirrored_topics(acls)
         users = {acl.principal for acl in of_topics if not _denies(acl)}
         are_public = any(user.endswith(ANY_NAME) for user in users)
-        return of_topics + [
+        of_clients = [
             acl
             for acl in acls
             if acl.resource in _OF_CLIENTS
             and (are_public or acl.principal in users or acl.principal.endswith(ANY_NAME) or _denies(acl))
         ]
+        if self._config.tenant:
+            own_topics = set(self._topics) - {name_prefix(self._config) + SCHEMAS_TOPIC}
+            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls).of_other_teams(of_clients)
+            text = "these ACLs are not copied, because they name groups or users of other teams"
+            of_clients = self._without(of_clients, foreign, text)
+        return of_topics + of_clients
+
+    def _of_moved_teams(self, acls: set[AclBinding]) -> set[AclBinding]:
+        """Return the ACLs that no longer follow the source, because their topics were promoted ahead of the others.
+
+        These are the ACLs that cover only such topics, and all ACLs of the users who have rights only on such topics.
+        So a team that has moved can be locked out at the source.
+        """
+        if not self._moved:
+            return set()
+        covered = {acl: topics for acl in acls if (topics := self._matching_topics(acl))}
+        moved = {acl for acl, topics in covered.items() if self._moved.issuperset(topics)}
+        users = {acl.principal for acl in moved if not (_denies(acl) or acl.principal.endswith(ANY_NAME))}
+        users -= {acl.principal for acl in covered.keys() - moved if not _denies(acl)}
+        return moved | {acl for acl in acls if acl.principal in users}
 
     def _outside_unrelated_tenants(self, acls: list[AclBinding]) -> list[AclBinding]:
         """Drop or narrow the source's ACLs that would affect a tenant which exists only in this cluster."""

@@ -4,12 +4,13 @@ A promotion turns the read-only copies into ordinary topics. It has two steps, a
 the first step, the leaders abort open transactions in an epoch that the source has not used. The second step makes the
 topics writable, and its jump in the epoch makes all replicas forget the source's producers. Between the steps, the
 admin client waits until every partition is sealed. A sealed partition has no open transactions, and its in-sync
-replicas have identical logs.
+replicas have identical logs. A promotion of some topics has the same steps, while the mirror copies the others.
 """
 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Mapping
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, invalid_request, some_of
@@ -17,10 +18,9 @@ from moldau.core.base.options import parse
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, apply_alteration
 from moldau.core.metadata.configs.config_records import CONDITION, change_records, topic_options
 from moldau.core.metadata.decision import MetadataRecord
-from moldau.core.metadata.features import MIRROR_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.mirrors.mirrored_tenants import topics_awaiting_tenants
-from moldau.core.metadata.mirrors.mirrored_topics import topics_of
+from moldau.core.metadata.mirrors.mirrored_topics import outdated_brokers, topics_of
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.protocol.mirrors import (
     AWAITS_TENANT,
@@ -29,9 +29,13 @@ from moldau.core.protocol.mirrors import (
     MIRROR,
     MIRROR_RESOURCE,
     MIRRORING,
+    PROMOTE,
     PROMOTED,
+    PROMOTED_TOPIC,
+    PROMOTING,
     STOPPING,
     MirrorConfig,
+    matches,
     mirror_config,
 )
 from moldau.core.protocol.stored.metadata import ConfigRecord
@@ -65,6 +69,7 @@ def alter_mirror(
         return unknown_mirror(name)
     elif "state" not in after:
         return _delete(image, name)
+    finished_pattern = after.pop(PROMOTE, "")
     try:
         config = _validated(image, before, after)
         after.pop(LOGIN, None)
@@ -72,21 +77,57 @@ def alter_mirror(
             after[LOGIN] = _login_to_store(image, alteration, config, encrypt)
     except ConfigError as error:
         return Refusal(ErrorCode.INVALID_CONFIG, str(error))
-    old_state = mirror_config(before).state
-    if config.state == old_state:
-        return change_records(MIRROR_RESOURCE, name, before, after)
-    if (old_state, config.state) not in ((MIRRORING, STOPPING), (STOPPING, PROMOTED)):
-        return invalid_request(f"Mirror {name} is {old_state}, and cannot change to {config.state}.")
-    topics = topics_of(image, name)
+    records = _promotion_step(image, name, after, finished_pattern, wall_ms)
+    return records if isinstance(records, Refusal) else records + change_records(MIRROR_RESOURCE, name, before, after)
+
+
+def _promotion_step(
+    image: MetadataImage, name: str, after: dict[str, str], finished_pattern: str, wall_ms: int
+) -> list[MetadataRecord] | Refusal:
+    """Return the topics' records for the step of a promotion that the settings `after` ask for, and update `after`."""
+    old = mirror_config(image.config(MIRROR_RESOURCE, name))
+    config = mirror_config(after)
+    is_finishing = bool(finished_pattern) and finished_pattern == old.promoting  # a repeated request changes nothing
+    if (config.state, config.promoting) == (old.state, old.promoting):
+        if finished_pattern and not is_finishing and not old.is_forced:
+            after.pop("forced", None)
+        if not is_finishing:
+            return []
+    elif refusal := _transition_problem(image, name, old, config):
+        return refusal
+    topics = [topic for topic in topics_of(image, name) if matches(config, config.promoting or ".*", topic.name)]
     epoch = first_epoch(highest_epoch(topics), wall_ms)
-    records: list[MetadataRecord] = epoch_records(topics, epoch)
-    if config.state == STOPPING:
+    records: list[MetadataRecord] = [*epoch_records(topics, epoch)]
+    if config.state != PROMOTED and not is_finishing:
         after["status.stop.epoch"] = str(epoch)
-    else:
-        after |= topics_awaiting_tenants(image, config, topics)
-        changes = [(MIRROR, None), *[(FORCED_EPOCH, str(config.stop_epoch))] * config.is_forced]
-        records += [ConfigRecord(ResourceType.TOPIC, topic.name, *change) for topic in topics for change in changes]
-    return records + change_records(MIRROR_RESOURCE, name, before, after)
+        return records
+    after |= topics_awaiting_tenants(image, config, topics)
+    for topic in topics:
+        records.append(ConfigRecord(ResourceType.TOPIC, topic.name, MIRROR, None))
+        if config.is_forced:
+            records.append(ConfigRecord(ResourceType.TOPIC, topic.name, FORCED_EPOCH, str(config.stop_epoch)))
+    if is_finishing:
+        after |= {PROMOTED_TOPIC + topic.name: config.promoting for topic in topics}
+        for key in (PROMOTING, "forced", "complete.digest", "status.stop.epoch"):
+            after.pop(key, None)
+    return records
+
+
+def _transition_problem(image: MetadataImage, name: str, old: MirrorConfig, new: MirrorConfig) -> Refusal | None:
+    """Check a change of a mirror's state, or of the topics that it promotes. Return an error, or None."""
+    if old.promoting:
+        command = f"moldau mirror promote {name} --topics {shlex.quote(old.promoting)}"
+        return invalid_request(f"Mirror {name} has an unfinished promotion. Run `{command}` first.")
+    if not new.promoting:
+        if (old.state, new.state) in ((MIRRORING, STOPPING), (STOPPING, PROMOTED)):
+            return None
+        return invalid_request(f"Mirror {name} is {old.state}, and cannot change to {new.state}.")
+    if (old.state, new.state) != (MIRRORING, MIRRORING):
+        return invalid_request(f"Mirror {name} has stopped all its topics, so promote it without --topics.")
+    if outdated := outdated_brokers(image):
+        text = f"--topics needs Moldau 0.6 or newer on every node. Upgrade broker {some_of(outdated)} first."
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
+    return None
 
 
 def _login_to_store(
@@ -110,7 +151,7 @@ def _creation_problem(image: MetadataImage, name: str) -> Refusal | None:
         return invalid_request("A mirror's name has up to 64 letters, digits, dots, dashes and underscores.")
     if image.config(MIRROR_RESOURCE, name):
         return Refusal(ErrorCode.DUPLICATE_RESOURCE, f"Mirror {name} already exists.")
-    if outdated := [str(id) for id, broker in sorted(image.brokers.items()) if MIRROR_VERSION not in broker.features]:
+    if outdated := outdated_brokers(image, level=1):
         text = f"Mirrors need Moldau 0.5 or newer on every node. Upgrade broker {some_of(outdated)} first."
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     return None
@@ -118,7 +159,9 @@ def _creation_problem(image: MetadataImage, name: str) -> Refusal | None:
 
 def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[str, str]) -> MirrorConfig:
     """Parse a mirror's new settings. Raise ConfigError if they are invalid."""
-    config = parse(MirrorConfig, {key: text for key, text in after.items() if not key.startswith(AWAITS_TENANT)})
+    config = parse(
+        MirrorConfig, {key: text for key, text in after.items() if not key.startswith((AWAITS_TENANT, PROMOTED_TOPIC))}
+    )
     if not config.servers:
         raise ConfigError("A mirror needs the bootstrap.servers of its source.")
     if before and config.tenant != mirror_config(before).tenant:
@@ -130,7 +173,7 @@ def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[s
     for key in config.local_configs:
         if key not in topic_options() or key in (CONDITION, FORCED_EPOCH):
             raise ConfigError(f"topic.configs.local: {key} is not a topic setting that may differ from the source.")
-    for pattern in (config.topics, config.excluded_topics, config.transient_topics, config.subjects):
+    for pattern in (config.topics, config.excluded_topics, config.transient_topics, config.subjects, config.promoting):
         try:
             re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:

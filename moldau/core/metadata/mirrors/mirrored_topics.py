@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.features import MIRROR_VERSION
+from moldau.core.metadata.features import MIRROR_LEVEL, MIRROR_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
 from moldau.core.protocol.mirrors import (
     FORCED_EPOCH,
     MIRROR,
     MIRROR_RESOURCE,
     PROMOTED,
+    PROMOTED_TOPIC,
     MirrorConfig,
     is_copied,
     mirror_config,
@@ -37,6 +38,18 @@ def mirror_of(image: MetadataImage, topic: str) -> str:
 def topics_of(image: MetadataImage, mirror: str) -> list[TopicImage]:
     """Return the topics that a mirror writes."""
     return [topic for name, topic in image.topics_by_name.items() if mirror_of(image, name) == mirror]
+
+
+def promoted_topics(image: MetadataImage, mirror: str) -> dict[str, str]:
+    """Return the topics that were promoted ahead of their mirror, each with the pattern of its promotion."""
+    settings = image.config(MIRROR_RESOURCE, mirror).items()
+    return {key.removeprefix(PROMOTED_TOPIC): pattern for key, pattern in settings if key.startswith(PROMOTED_TOPIC)}
+
+
+def outdated_brokers(image: MetadataImage, level: int = MIRROR_LEVEL) -> list[str]:
+    """Return the ids of the brokers that do not support this level of mirrors."""
+    ranges = {id: broker.features.get(MIRROR_VERSION) for id, broker in sorted(image.brokers.items())}
+    return [str(id) for id, supported in ranges.items() if supported is None or supported.highest < level]
 
 
 def name_prefix(config: MirrorConfig) -> str:

@@ -1,7 +1,7 @@
 """Decides how a mirror creates or updates its copy of a source topic.
 
-The copy's leader epoch is never below the source's. The copied batches keep the source's epochs, and followers and
-consumers reject an epoch that is higher than the partition's current one.
+The copy has the source's topic id. Its leader epoch is never below the source's. The copied batches keep the source's
+epochs, and followers and consumers reject an epoch that is higher than the partition's current one.
 """
 
 from __future__ import annotations
@@ -11,12 +11,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from moldau.core.base.errors import Refusal
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.config import LogConfig
 from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import change_records, topic_config_problem, topic_options
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
-from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
+from moldau.core.metadata.mirrors.topic_configs import copied_configs, fallback_configs
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.metadata.topics.partition_creation import NewPartitions, decide_partition_creation
 from moldau.core.metadata.topics.replica_placer import usable_brokers
@@ -25,13 +27,6 @@ from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults, 
 from moldau.core.protocol.mirrors import MIRROR, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, is_copied
 from moldau.core.protocol.stored.metadata import RemoveTopicRecord
 
-# These topic configs decide which records are kept and accepted. They are copied even if the source's topic only
-# inherits them from its brokers, because a shorter default here would delete records.
-_INHERITED = (
-    *("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"),
-    *("max.compaction.lag.ms", "max.message.bytes", "message.timestamp.type"),
-)
-
 Outcome = list[MetadataRecord] | MirrorProblem
 
 
@@ -39,11 +34,12 @@ class SourceTopic(NamedTuple):
     """A topic at a mirror's source."""
 
     name: str
-    id: bytes  # as translated for the copy
+    id: bytes
     leader_epochs: tuple[int, ...]  # by partition
     replication_factor: int
     overrides: Mapping[str, str]  # the configs that are set on the topic itself
     effective: Mapping[str, str]  # all configs, including the defaults
+    hides_configs: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +52,11 @@ class TopicSync:
     defaults: TopicDefaults
     random: Callable[[int], bytes]
     wall_ms: int
-    name: str  # the topic's name in this cluster
+
+    @property
+    def name(self) -> str:
+        """The topic's name in this cluster."""
+        return name_prefix(self.config) + self.source.name
 
     def delete_replaced(self, image: MetadataImage, _policy: TenantTopicPolicy) -> Outcome:
         """Delete the local copy of a topic that the source has recreated, if the copy is safe to discard.
@@ -115,6 +115,8 @@ class TopicSync:
 
     def update_configs(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
         """Copy the source's topic configs, and keep those that are local."""
+        if self.source.hides_configs:
+            return []
         before = image.config(ResourceType.TOPIC, self.name)
         kept = {key: text for key, text in before.items() if not is_copied(self.config, key)}
         after = policy.bound_settings(self.name, kept | self._copied_configs(policy), before)
@@ -123,7 +125,9 @@ class TopicSync:
         if after == before:
             return []
         why = topic_config_problem(after) or remote_topics.change_problem(image, self.name, after, policy.defaults)
-        return self._problem(why) if why else change_records(ResourceType.TOPIC, self.name, before, after)
+        if why:
+            return self._problem(Refusal(ErrorCode.INVALID_CONFIG, why))
+        return change_records(ResourceType.TOPIC, self.name, before, after)
 
     def _is_program_changelog(self, image: MetadataImage) -> bool:
         """Return whether this topic is the changelog of a stream program.
@@ -162,6 +166,8 @@ class TopicSync:
         Otherwise, a mirror that was set up in the wrong direction would block writes in the cluster that is in use.
         """
         source = self.source
+        if source.hides_configs:
+            return self._problem("it exists here, and the source may have only a copy; allow describe-configs there")
         if MIRROR in source.overrides:
             return self._problem(f"the source has only a copy; promote mirror {source.overrides[MIRROR]} there first")
         if highest_epoch([local]) >= max(source.leader_epochs):
@@ -172,15 +178,15 @@ class TopicSync:
 
     def _copied_configs(self, policy: TenantTopicPolicy) -> dict[str, str]:
         """Return the source's configs that the copy needs. Configs that Moldau does not have are left out."""
-        options, effective = topic_options(), self.source.effective
-        inherited = {
-            key: effective[key]
-            for key in _INHERITED
-            if key in effective and effective[key] != options[key].text(getattr(policy.defaults, options[key].field))
-        }
-        wanted = {**inherited, **self.source.overrides}
-        return {key: text for key, text in wanted.items() if key in options and is_copied(self.config, key)}
+        source = self.source
+        if source.hides_configs:
+            wanted = fallback_configs(source.name)
+        else:
+            wanted = copied_configs(source.overrides, source.effective, policy.defaults or LogConfig())
+        return {key: text for key, text in wanted.items() if is_copied(self.config, key)}
 
     def _problem(self, why: str | Refusal, *, is_conflict: bool = False) -> MirrorProblem:
         text = why if isinstance(why, str) else why.message or why.code.name
+        if isinstance(why, Refusal) and any(key in text for key in topic_options()):
+            text += " (a setting that is listed in topic.configs.local is not copied)"
         return MirrorProblem(f"topic {self.name}: {text}", self.name if is_conflict else "")

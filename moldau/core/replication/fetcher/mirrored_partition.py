@@ -22,10 +22,19 @@ from moldau.core.base.files import Buffer
 from moldau.core.log.follower_append import append_replicated, lacks_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.transactions import build_marker
-from moldau.core.protocol.batch import MAGIC, RecordBatch, read_batches
+from moldau.core.protocol.batch import MAGIC, Record, RecordBatch, build_batch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
 from moldau.core.protocol.mirror_problems import ProblemCode
-from moldau.core.protocol.mirrors import COPYING, ORPHANED, SEALED, STOPPED, WAITING, MirrorConfig, PartitionReport
+from moldau.core.protocol.mirrors import (
+    COPYING,
+    ORPHANED,
+    SEALED,
+    STOPPED,
+    WAITING,
+    MirrorConfig,
+    PartitionReport,
+    is_excluded,
+)
 from moldau.core.replication.delayed_operations import CallbackWaiter
 from moldau.core.replication.fetcher.truncation import truncation_offset
 from moldau.core.replication.partition import Partition
@@ -55,6 +64,7 @@ class MirroredPartition:
         self._clock = clock
         self.leader_epoch = -1  # the current epoch at the source
         self.is_transient = False  # see the mirror's setting topics.transient
+        self.checks_epochs = True  # whether the source reports diverging epochs, which Fetch 11 cannot
         self.state = WAITING
         self.problem = ""
         self._problem_code = ""  # it applies only while the partition waits
@@ -98,7 +108,7 @@ class MirroredPartition:
 
     def ask(self, bytes_max: int) -> FetchPartition:
         """Return this partition's entry for the next Fetch request."""
-        last_epoch = self.log.leader_epochs.latest
+        last_epoch = self.log.leader_epochs.latest if self.checks_epochs else -1
         return FetchPartition(self.index, self.leader_epoch, self._fetch_offset, last_epoch, -1, bytes_max)
 
     def take(self, answer: PartitionData) -> Refusal | None:
@@ -117,9 +127,13 @@ class MirroredPartition:
             if self._has_other_last_record(first):
                 return self.stop(f"the logs have diverged: the source has another record at offset {end_offset - 1}")
             self._is_compared, self._is_comparing = True, False
-            return None
+            if end_offset < answer.high_watermark:
+                return None
+            first = None  # an idle partition gets no further response, so this one must confirm it
         both_have_last = max(answer.log_start_offset, self.log.start_offset) < end_offset
-        if not self._is_compared and both_have_last and end_offset < answer.high_watermark:
+        # Without the check of epochs, a log of the same length must be compared too.
+        must_compare = end_offset < answer.high_watermark or not (self.checks_epochs or self._is_comparing)
+        if not self._is_compared and both_have_last and must_compare:
             self._is_comparing = True
             return None
         if self._misses_tombstones(answer, now_ms):
@@ -222,6 +236,12 @@ class MirroredPartition:
             log.error("%s-%d is no longer mirrored: %s; see `moldau mirror status`", self.topic, self.index, why)
         return _RETRY
 
+    def orphan(self, check: str) -> None:
+        """Record that nothing more is to be copied, as of this value of the mirror's `check` setting."""
+        self.state = ORPHANED
+        self.problem = ""
+        self.check = check
+
     def note_source_offset(self, offset: int) -> None:
         """Record the source's current high watermark."""
         self.source_offset = offset
@@ -238,16 +258,28 @@ class MirroredPartition:
         if self.log.earliest_offset < self._start_offset <= committed and not self.partition.closed:
             self.partition.delete_records(self._start_offset)
 
+    def append_own(self, key: bytes, value: bytes | None) -> Refusal | None:
+        """Append a record in the local leader epoch, to a partition that does not keep the source's offsets."""
+        if self.partition.closed:
+            return _RETRY
+        epoch = self.partition.leader_epoch
+        record = Record(self.log.end_offset, self._clock.wall_ms(), key, value)
+        return append_replicated(self.log, build_batch([record], base_offset=record.offset, leader_epoch=epoch), epoch)
+
+    def abort_transactions(self) -> None:
+        """Abort the transactions whose end has not been copied."""
+        for producer_id, transaction in list(self.log.producers.transactions.items()):
+            if transaction.first_offset >= 0:
+                producer = producer_id, transaction.epoch
+                marker = build_marker(producer, transaction.coordinator_epoch, self._clock.wall_ms(), commit=False)
+                self.log.append_marker(marker, self.partition.leader_epoch)
+
     def seal(self) -> None:
         """Abort the open transactions, and set the state to SEALED once the log is final. Call this repeatedly."""
         partition = self.partition
         if partition.closed:
             return
-        for producer_id, transaction in list(self.log.producers.transactions.items()):
-            if transaction.first_offset >= 0:
-                producer = producer_id, transaction.epoch
-                marker = build_marker(producer, transaction.coordinator_epoch, self._clock.wall_ms(), commit=False)
-                self.log.append_marker(marker, partition.leader_epoch)
+        self.abort_transactions()
         # Wait until all in-sync followers report the same end offset. A follower that has not fetched in this epoch may
         # have a longer log, with transactions that are still open.
         ends, in_sync = {partition.high_watermark, partition.last_stable_offset}, partition.in_sync
@@ -297,6 +329,7 @@ class MirroredPartition:
             source_offset=self.source_offset,
             lag_ms=0 if is_current else lag_ms,
             last_timestamp_ms=timestamp_ms,
+            is_excluded=is_excluded(self.config, self.topic),
             open_transactions=sum(state.first_offset >= 0 for state in self.log.producers.transactions.values()),
             aborted_transactions=partition.high_watermark - copied_offset,  # only markers follow the copied records
             check=self.check,

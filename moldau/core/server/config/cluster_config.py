@@ -27,6 +27,7 @@ from moldau.core.server.config.broker_config import (
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 REJOIN = "moldau.rejoin.enable"
 MIRROR_KEY, MIRROR_KEY_DIR = "moldau.mirror.secret.key", "moldau.mirror.key.dir"
+MIRROR_AWS = "moldau.mirror.aws.credentials.enable"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
@@ -80,6 +81,9 @@ class ClusterConfig:
         MIRROR_KEY_DIR,
         "",
         doc="The directory of the generated file moldau-mirror-key. The default is the metadata directory.",
+    )
+    mirror_uses_aws: bool = option(
+        MIRROR_AWS, False, doc="Whether mirrors may log in to Amazon MSK with this node's AWS credentials."
     )
     inter_broker_mechanism: str = option(
         "sasl.mechanism.inter.broker.protocol",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
@@ -11,22 +12,27 @@ from moldau.core.base.errors import ErrorCode, some_of
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.mirrors.acl_sync import AclSync
+from moldau.core.metadata.mirrors.acl_sync import AclSync, copied_acl_id
 from moldau.core.metadata.tenants.metadata_caps import exceeded_cap
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
-from moldau.core.protocol.mirrors import MirrorConfig, MirrorProblem
+from moldau.core.protocol.messages.metadata import MetadataResponse
+from moldau.core.protocol.mirror_problems import code_of_error
+from moldau.core.protocol.mirrors import ALL_TOPICS, MirrorConfig, MirrorProblem
 from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source_configs import HIDING_ERRORS
+from moldau.core.server.mirror.source_groups import SourceGroups, request_batches
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed
 from moldau.security.acl import AclBinding, AclFilter
 from moldau.security.tenants.settings import ID, SCHEMAS_ID, TENANT_RESOURCE, TENANT_VERSION, shares_in
 from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant
 
 ACLS_PER_BATCH = 1000
+_ADVICE = "allow the mirror's login to describe the source cluster, or set sync.acls=false"
 
 
 class SourceTenants(NamedTuple):
@@ -84,38 +90,73 @@ def read_tenants(source: MirrorSource, cluster_id: str) -> Steps[SourceTenants]:
     return SourceTenants(shares, are_hidden=bool(listing.error_code), schemas_ids=ids)
 
 
-def copy_acls(
-    source: MirrorSource,
-    tenants: SourceTenants,
-    controller: QuorumController,
-    node: BrokerConfig,
-    append: Callable[[list[MetadataRecord]], bool],
-) -> Steps[list[MirrorProblem]]:
-    """Update the copies of the source's ACLs through `append`, and return the problems and notes."""
-    # Keep asking the same broker, so that a broker with older metadata does not bring back a revoked ACL.
-    reachable = source.addresses()
-    broker = min(source.brokers, key=lambda id: (source.brokers[id] not in reachable, id), default=-1)
-    response = yield source.ask(broker, DescribeAclsRequest(*AclFilter()))
-    if isinstance(response, RequestFailure) and response is not RequestFailure.UNSUPPORTED:
-        cause = source.explain(source.brokers.get(broker), response)
-        return [MirrorProblem(f"cannot read the source's ACLs: {cause}")]
-    if isinstance(response, RequestFailure) or response.error_code == ErrorCode.SECURITY_DISABLED:
-        return []
-    if response.error_code:
-        advice = "allow the mirror's login to describe the source cluster, or set sync.acls=false"
-        return [MirrorProblem(f"cannot read the source's ACLs ({error_name(response.error_code)}); {advice}")]
-    acls = []
-    for row in response.resources:
-        pattern = (row.resource_type, row.resource_name, row.pattern_type)
-        acls += [AclBinding(*pattern, acl.principal, acl.host, acl.operation, acl.permission_type) for acl in row.acls]
-    sync = AclSync(controller.latest, source.name, source.config, tenants.unrelated(controller.latest, source.config))
-    is_missing = partial(tenants.is_missing, controller.latest)
-    for records in sync.steps(acls, is_missing, allows_everyone=node.allow_everyone_without_acl):
-        if reached := exceeded_cap(controller.latest, records, controller.settings.tenant_limits):
-            return [MirrorProblem(f"cannot copy new ACLs: {reached.refusal().message}")]
-        if not all(append(list(batch)) for batch in batched(records, ACLS_PER_BATCH)):
-            raise SyncFailed("the controller cannot write the metadata")
-    if not node.authorizer_class_name:
-        text = "this cluster has no authorizer, so every client may read the copies; set authorizer.class.name"
-        sync.notes.append(MirrorProblem(text, is_note=True))
-    return sync.notes
+@dataclass(slots=True)
+class AclCopier:
+    """Updates the copies of a source's ACLs through `append`."""
+
+    source: MirrorSource
+    controller: QuorumController
+    node: BrokerConfig
+    append: Callable[[list[MetadataRecord]], bool]
+    consumed: dict[str, set[str]] = field(default_factory=dict)  # the topics of each group, by their local names
+
+    def run(self, metadata: MetadataResponse, tenants: SourceTenants) -> Steps[list[MirrorProblem]]:
+        """Copy the ACLs once, and return the problems and notes."""
+        source = self.source
+        controller = self.controller
+        if source.version(DescribeAclsRequest) < 1:
+            return self._without_acls(ErrorCode.UNSUPPORTED_VERSION)
+        # Keep asking the same broker, so that a broker with older metadata does not bring back a revoked ACL.
+        reachable = source.addresses()
+        broker = min(source.brokers, key=lambda id: (source.brokers[id] not in reachable, id), default=-1)
+        response = yield source.ask(broker, DescribeAclsRequest(*AclFilter()))
+        if isinstance(response, RequestFailure):
+            cause = source.explain(source.brokers.get(broker), response)
+            return [MirrorProblem(f"cannot read the source's ACLs: {cause}")]
+        if response.error_code == ErrorCode.SECURITY_DISABLED:
+            return []
+        if response.error_code in HIDING_ERRORS:
+            return self._without_acls(response.error_code)
+        if response.error_code:
+            return [MirrorProblem(f"cannot read the source's ACLs ({error_name(response.error_code)}); {_ADVICE}")]
+        if response.resources and source.config.tenant and source.config.topics != ALL_TOPICS:
+            yield from self._read_groups(metadata)
+        acls = []
+        for row in response.resources:
+            pattern = (row.resource_type, row.resource_name, row.pattern_type)
+            acls += [
+                AclBinding(*pattern, acl.principal, acl.host, acl.operation, acl.permission_type) for acl in row.acls
+            ]
+        sync = AclSync(
+            controller.latest,
+            source.name,
+            source.config,
+            tenants.unrelated(controller.latest, source.config),
+            self.consumed,
+        )
+        is_missing = partial(tenants.is_missing, controller.latest)
+        for records in sync.steps(acls, is_missing, allows_everyone=self.node.allow_everyone_without_acl):
+            if reached := exceeded_cap(controller.latest, records, controller.settings.tenant_limits):
+                return [MirrorProblem(f"cannot copy new ACLs: {reached.refusal().message}")]
+            if not all(self.append(list(batch)) for batch in batched(records, ACLS_PER_BATCH)):
+                raise SyncFailed("the controller cannot write the metadata")
+        if not self.node.authorizer_class_name:
+            text = "this cluster has no authorizer, so every client may read the copies; set authorizer.class.name"
+            sync.notes.append(MirrorProblem(text, is_note=True))
+        return sync.notes
+
+    def _without_acls(self, error: int) -> list[MirrorProblem]:
+        """Report that the source hides its ACLs. That is a problem only if earlier copies now miss revocations."""
+        cause = error_name(error)
+        stored = self.controller.latest.acls.items()
+        if any(id == copied_acl_id(self.source.name, self.source.config, acl) for id, acl in stored):
+            return [MirrorProblem(f"cannot read the source's ACLs ({cause}); {_ADVICE}", code=code_of_error(error))]
+        text = f"the source hides its ACLs ({cause}), so only this cluster's ACLs protect the copies; {_ADVICE}"
+        return [MirrorProblem(text, is_note=True)]
+
+    def _read_groups(self, metadata: MetadataResponse) -> Steps[None]:
+        """Find out which topics the source's groups consume. During an outage, earlier results are kept."""
+        reader = SourceGroups(self.source, metadata, self.controller.latest)
+        for batch in request_batches((yield from reader.list_groups()).values()):
+            yield from reader.offsets(batch)
+        self.consumed = self.consumed | reader.consumed if reader.problems else reader.consumed

@@ -12,13 +12,14 @@ from moldau.core.metadata.configs.config_view import ConfigSource
 from moldau.core.metadata.configs.resource_configs import group_options
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.metadata.mirrors.mirrored_topics import promoted_topics
 from moldau.core.protocol.messages.describe_configs import (
-    DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResult,
 )
 from moldau.core.protocol.mirrors import ALL_TOPICS, MirrorProblem
 from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source_configs import describe_configs
 from moldau.core.server.mirror.source_groups import SourceGroups, request_batches
 from moldau.core.server.mirror.sync_job import Steps
 
@@ -56,12 +57,11 @@ class GroupConfigSync:
         groups = [group for group in listed.values() if group.kind in (SHARE_TYPE, CONSUMER_TYPE)]
         for batch in request_batches(group for group in groups if group.name not in self.denied):
             names = [group.name for group in batch]
-            if config.topics != ALL_TOPICS:
+            if config.topics != ALL_TOPICS or promoted_topics(self.controller.latest, self.source.name):
                 offsets = yield from reader.offsets(batch)
                 names = [name for name in names if offsets.get(name)]
             resources = [DescribeConfigsResource(ResourceType.GROUP, name, None) for name in names]
-            response = yield from self.source.ask_any(DescribeConfigsRequest(resources))
-            for result in response.results:
+            for result in (yield from describe_configs(self.source, resources)):
                 if result.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
                     self.denied[result.resource_name] = config.check
                 elif why := (yield from self._store(reader.prefix + result.resource_name, result)):

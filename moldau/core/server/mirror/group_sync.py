@@ -31,7 +31,7 @@ from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import MIRRORING, OUTDATED_GROUPS, MirrorProblem, SyncReport
 from moldau.core.server.mirror.source import MirrorSource
 from moldau.core.server.mirror.source_groups import SourceGroup, SourceGroups, request_batches
-from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob, next_turn
 from moldau.core.server.share.group_state import first_error
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ _REASONS = {
 class GroupSync:
     """Copies group offsets for one mirror.
 
-    `active_groups` lists the groups that read mirrored topics and have members at the source.
+    `active_groups` has the mirrored topics of each group that has members at the source.
     """
 
     def __init__(
@@ -70,17 +70,18 @@ class GroupSync:
         self._probed_check = ""
         # For each group, the last value of the `check` setting for which the group had no open transaction.
         self._stable_checks: dict[str, str] = {}
-        self.active_groups: list[str] = []
+        self.active_groups: dict[str, list[str]] = {}
         self.job = SyncJob(source.name, self._run)
 
     def update(self) -> None:
         """Apply new metadata. Abandon the current run if the mirror stops or a local coordinator has moved."""
         config, topic = self._source.config, self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
+        is_promoting = config.promoting != self._config.promoting
         # A new value of the `check` setting requests a complete copy. Take the value from the controller's report, not
         # from the setting. Until the report shows the new value, some topics may not have been created here.
         self._config = replace(config, check=load_struct(config.metadata_report, SyncReport).check or "")
         leaders = [partition.leader for partition in topic.partitions] if topic else []
-        if config.state != MIRRORING or leaders != self._leaders:
+        if config.state != MIRRORING or is_promoting or leaders != self._leaders:
             self.job.cancel()
         self._leaders = leaders
 
@@ -114,7 +115,7 @@ class GroupSync:
         self._stable_checks = {group.name: self._stable_checks.get(group.name, "") for group in groups}
         if any(group.kind == SHARE_TYPE for group in groups):
             yield from reader.read_ends()
-        active: list[str] = []
+        active: dict[str, list[str]] = {}
         for batch in request_batches(groups):
             # Require stable offsets only once after each change of the `check` setting. A busy group is nearly always
             # in a transaction, and the offsets of its committed transactions must still be copied.
@@ -122,7 +123,9 @@ class GroupSync:
                 stable = yield from reader.offsets(unchecked, stable=True)
                 self._stable_checks |= dict.fromkeys(stable, check)
             offsets = yield from reader.offsets(batch)
-            active += (reader.prefix + group.name for group in batch if group.has_members and offsets.get(group.name))
+            for group in batch:
+                if group.has_members and (rows := offsets.get(group.name)):
+                    active[reader.prefix + group.name] = sorted({row.topic for row in rows})
             yield from self._store(reader, offsets, is_share=batch[0].kind == SHARE_TYPE)
         self.active_groups = active
         return reader.problems
@@ -139,20 +142,20 @@ class GroupSync:
                 name = group_id.removeprefix(reader.prefix)
                 if name not in listed and copied_keys(shard, group_id, reader.topics):
                     unlisted.append(name)
-            yield self._next_turn()
+            yield next_turn(self._env.soon)
         groups = yield from reader.locate(unlisted)
         for batch in request_batches(listed.values()):
             for group in batch:
                 if self._leaders[self._groups.partition_for(reader.prefix + group.name)] == self._controller.broker_id:
                     groups.append(group)
-            yield self._next_turn()
+            yield next_turn(self._env.soon)
         return groups
 
     def _store(self, reader: SourceGroups, offsets: dict[str, list[OffsetToCommit]], *, is_share: bool) -> Steps[None]:
         """Pass the offsets of some groups to the local coordinators, and report the groups that were not updated."""
         replies: dict[str, ErrorCode | Pending[ErrorCode]] = {}
         for name, rows in offsets.items():
-            yield self._next_turn()
+            yield next_turn(self._env.soon)
             group_id, topics = reader.prefix + name, reader.topics
             if is_share:
                 replies[group_id] = (yield from self._store_starts(group_id, rows)) if rows else ErrorCode.NONE
@@ -197,9 +200,3 @@ class GroupSync:
             if error := results if isinstance(results, Refusal) else first_error(results):
                 return error.code
         return IN_USE if has_moved else ErrorCode.NONE
-
-    def _next_turn(self) -> Pending[bool]:
-        """Return a result that arrives after the event loop has served its clients."""
-        turn: Pending[bool] = Pending()
-        self._env.soon(partial(turn.complete, True))
-        return turn

@@ -22,6 +22,7 @@ from moldau.core.log.file_names import MIRROR_KEY_FILE
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.mirrors import MirrorConfig
 from moldau.core.server.config.cluster_config import MIRROR_KEY, is_multi_node
+from moldau.core.server.mirror.msk_login import require_usable
 from moldau.security.mirror_login import parse_login
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ class LoginCipher:
 
     def encrypt(self, image: MetadataImage, config: MirrorConfig) -> str:
         """Check the plain login in `config`, and return its stored form."""
-        parse_login(config.login)
+        require_usable(parse_login(config.login), is_enabled=self._env.configs.cluster.mirror_uses_aws)
         cipher = _cipher(self._secrets[0] if self._secrets else self._generated_secret(image))
         return _FORMAT + b64encode(cipher.encrypt(",".join(config.servers), config.login.encode())).decode()
 

@@ -8,6 +8,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, topics_of
+from moldau.core.metadata.mirrors.selected_schemas import raw_copy_notes
 from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import (
     MIRROR_RESOURCE,
@@ -15,6 +16,7 @@ from moldau.core.protocol.mirrors import (
     MirrorConfig,
     MirrorProblem,
     SyncReport,
+    is_stopping,
     mirror_config,
 )
 from moldau.core.replication.replica_manager import ReplicaManager
@@ -74,7 +76,7 @@ class MirrorManager:
         for name, config in configs.items():
             if name not in self.running:
                 source = MirrorSource(env, name, config, controller.settings.cluster_id)
-                records = RecordCopier(env, self._replicas, source)
+                records = RecordCopier(env, self._replicas, source, lambda: controller.image)
                 groups = GroupSync(env, controller, self._coordinators, source)
                 self.running[name] = RunningMirror(source, MetadataSync(env, controller, source), records, groups)
             self.running[name].source.config = config
@@ -91,22 +93,31 @@ class MirrorManager:
         image, mirror = self._controller.image, self.running.get(name)
         config = mirror_config(image.config(MIRROR_RESOURCE, name))
         topics = {topic.name: len(topic.partitions) for topic in topics_of(image, name)}
+        notes = raw_copy_notes(image, config)
+        jobs = [SyncReport(config.check, notes)] if notes else []
         if mirror is None:
-            return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=[])
-        partitions = [mirrored.report(config.stop_epoch) for mirrored in mirror.records.partitions]
+            return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=jobs)
+        partitions = [
+            mirrored.report(config.stop_epoch if is_stopping(config, mirrored.topic) else 0)
+            for mirrored in mirror.records.partitions
+        ]
         return BrokerReport(
             state=config.state,
             topics=topics,
             partitions=partitions,
-            jobs=self._job_reports(mirror),
+            jobs=jobs + self._job_reports(mirror),
             complete_digest=config.complete_digest,
-            active_groups=mirror.groups.active_groups,
+            active_groups=list(mirror.groups.active_groups),
+            active_topics=mirror.groups.active_groups,
+            promoting=config.promoting,
         )
 
     def _job_reports(self, mirror: RunningMirror) -> list[SyncReport]:
         """Return the latest results of the controller's job and of this broker's jobs for a mirror."""
         config = mirror.source.config
         jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]
+        if mirror.records.schemas is not None:
+            jobs.append(mirror.records.schemas.job.report)
         if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
             silence = MirrorProblem("cannot reach the source: it does not respond", code=ProblemCode.SOURCE_UNREACHABLE)
             jobs.append(SyncReport(None, [silence]))

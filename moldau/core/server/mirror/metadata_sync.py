@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-import logging
 import re
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
 from moldau.core.base.batching import batched
@@ -14,33 +13,42 @@ from moldau.core.metadata.configs.config_records import change_records, too_long
 from moldau.core.metadata.configs.config_view import ConfigSource
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.decision import MetadataRecord
-from moldau.core.metadata.image.metadata_image import ResourceType
-from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, topics_of
-from moldau.core.metadata.mirrors.topic_mapping import is_misplaced, local_name, translate_id
+from moldau.core.metadata.mirrors.mirrored_topics import (
+    mirror_of,
+    name_prefix,
+    outdated_brokers,
+    topics_of,
+)
+from moldau.core.metadata.mirrors.selected_schemas import holds_selection, needs_selection, selection_id
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.describe_configs import (
-    VIEW_CONFIG,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
     DescribeConfigsResult,
 )
 from moldau.core.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
 from moldau.core.protocol.mirrors import (
     MIRROR_RESOURCE,
     MIRRORING,
+    PROMOTED_TOPIC,
     SCHEMAS_IDS,
     SCHEMAS_TOPIC,
+    SELECTS_SCHEMAS,
     SOURCE_TENANTS,
+    MirrorConfig,
     MirrorProblem,
     SyncReport,
+    follows_source,
+    is_excluded,
     is_selected,
+    mirror_config,
+    source_name,
 )
-from moldau.core.protocol.stored.metadata import RemoveTopicRecord
-from moldau.core.server.mirror.access_sync import SourceTenants, copy_acls, read_tenants
+from moldau.core.server.mirror.access_sync import AclCopier, SourceTenants, read_tenants
 from moldau.core.server.mirror.group_config_sync import GroupConfigSync
 from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source_configs import are_hidden, describe_topics
 from moldau.core.server.mirror.source_groups import SourceGroups
+from moldau.core.server.mirror.source_versions import version_notes
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 from moldau.security.tenants.settings import SCHEMAS_ID, TENANT_RESOURCE
 from moldau.security.tenants.tenant import owner_of
@@ -48,11 +56,13 @@ from moldau.security.tenants.tenant import owner_of
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
-log = logging.getLogger("moldau.mirror")
-
 TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
 # These topics are not mirrored, because their content is valid only in the cluster that wrote it.
 _OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied(-.*)?")
+_HIDDEN_CONFIGS = (
+    "the source hides the settings of these topics, so new copies are not compacted and keep their records forever; "
+    "allow describe-configs there, or set them here with topic.configs.local"
+)
 
 
 class MetadataSync:
@@ -63,6 +73,7 @@ class MetadataSync:
         self._controller = controller
         self._source = source
         self._group_configs = GroupConfigSync(controller, source, lambda: self._may_write)
+        self._acls = AclCopier(source, controller, env.configs.broker, self._append)
         self.job = SyncJob(source.name, self._run)
         self._stored_report = self.job.report
         self._holders: dict[bytes, set[int]] = {}  # the brokers with replicas of each copy, by topic id
@@ -73,6 +84,11 @@ class MetadataSync:
         """Whether this controller is active, and has not begun to promote or delete the mirror."""
         settings = self._controller.latest.config(MIRROR_RESOURCE, self._source.name)
         return self._controller.writer.active and settings.get("state") == MIRRORING
+
+    @property
+    def _latest_config(self) -> MirrorConfig:
+        """The mirror's settings, including changes that are not committed yet."""
+        return mirror_config(self._controller.latest.config(MIRROR_RESOURCE, self._source.name))
 
     def tick(self, now_ms: int) -> None:
         """Run the job when it is due, and store its result."""
@@ -93,18 +109,37 @@ class MetadataSync:
         tenants = yield from read_tenants(source, metadata.cluster_id or "")
         if not tenants.are_hidden and not too_long(names := ",".join(tenants.shares)):
             self._set_status(SOURCE_TENANTS, names)
+        if needs_selection(source.config) and not outdated_brokers(controller.latest):
+            self._set_status(SELECTS_SCHEMAS, "true")
         problems = yield from self._sync_topics(metadata, tenants)
-        problems += self._delete_misplaced(metadata)
         if mirror_of(controller.latest, SCHEMAS_TOPIC) == source.name:
             problems += self._store_schemas_ids(tenants)
         if source.config.copies_acls:
-            problems += yield from copy_acls(source, tenants, controller, self._env.configs.broker, self._append)
+            problems += yield from self._acls.run(metadata, tenants)
         problems += yield from self._group_configs.run(SourceGroups(source, metadata, controller.latest))
-        return problems + tenants.notes(controller.latest)
+        return problems + tenants.notes(controller.latest) + version_notes(source) + self._selection_notes()
+
+    def _selection_notes(self) -> list[MirrorProblem]:
+        """Return notes about the copies that the mirror's patterns no longer select."""
+        config = self._source.config
+        names = sorted(topic.name for topic in topics_of(self._controller.latest, self._source.name))
+        excluded = [name for name in names if is_excluded(config, name)]
+        unselected = [
+            name for name in names if name not in excluded and not is_selected(config, source_name(config, name))
+        ]
+        notes = {
+            "these excluded topics get no further records; `moldau topic delete` removes their copies": excluded,
+            "these topics no longer match `topics`, but are copied until you add them to topics.exclude": unselected,
+        }
+        return [MirrorProblem(f"{text}: {some_of(topics)}", is_note=True) for text, topics in notes.items() if topics]
 
     def _sync_topics(self, metadata: MetadataResponse, tenants: SourceTenants) -> Steps[list[MirrorProblem]]:
         """Read the configs of the selected topics, and update their copies."""
-        topics = {topic.name: topic for topic in metadata.topics if topic.name and self._is_selected(topic)}
+        topics = {
+            topic.name: topic
+            for topic in metadata.topics
+            if topic.name and self._is_selected(topic, self._source.config)
+        }
         problems: list[MirrorProblem] = []
         exposed = {name for name in topics if tenants.lacks_owner(self._controller.latest, name)}
         if exposed and self._env.configs.broker.allow_everyone_without_acl:
@@ -116,36 +151,20 @@ class MetadataSync:
         if colliding := {name for name in topics if owner_of(unrelated, name) and not mirror_of(image, name)}:
             text = "local tenants that the source lacks would own these topics; use topics.exclude or --tenant"
             problems.append(MirrorProblem(f"{text}: {some_of(sorted(colliding))}"))
+        hidden = []
         for names in batched(sorted(topics.keys() - colliding), TOPICS_PER_REQUEST):
-            resources = [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
-            response = yield from self._source.ask_any(DescribeConfigsRequest(resources))
-            # A broker returns the declaration of a view only if the request names that config.
-            resources = [DescribeConfigsResource(ResourceType.TOPIC, name, [VIEW_CONFIG]) for name in names]
-            views = yield from self._source.ask_any(DescribeConfigsRequest(resources))
-            declarations = {result.resource_name: result.configs for result in views.results}
-            for result in response.results:
-                result.configs = [*result.configs, *declarations.get(result.resource_name, ())]
-                if problem := self._sync_topic(topics[result.resource_name], result):
-                    problems.append(problem)
-        return problems
-
-    def _delete_misplaced(self, metadata: MetadataResponse) -> list[MirrorProblem]:
-        """Delete the copies of schemas that are in the wrong place. Report those that cannot be replaced."""
-        config = self._source.config
-        image = self._controller.latest
-        source_ids = {topic.topic_id for topic in metadata.topics if topic.partitions}
-        problems = []
-        for topic in topics_of(image, self._source.name):
-            if not is_misplaced(config, topic.name):
-                continue
-            successor = local_name(image, config, SCHEMAS_TOPIC)
-            if translate_id(config, topic.name, topic.id) not in source_ids or not mirror_of(image, successor):
-                text = f"topic {topic.name} has unselected schemas, but may be their only copy; save and delete it"
-                problems.append(MirrorProblem(text))
-            elif self._append([RemoveTopicRecord(topic_id=topic.id)]):
-                log.warning(
-                    "mirror %s: deleted the copy %s; see the setting schemas.raw", self._source.name, topic.name
-                )
+            results = yield from describe_topics(self._source, names)
+            config = self._latest_config
+            for result in results:
+                topic = topics[result.resource_name]
+                if not self._is_selected(topic, config):
+                    continue  # its promotion began while the source was asked
+                if problem := self._sync_topic(topic, result, config):
+                    problems.append(replace(problem, topic=name_prefix(config) + result.resource_name))
+                elif are_hidden(result):
+                    hidden.append(result.resource_name)
+        if hidden:
+            problems.append(MirrorProblem(f"{_HIDDEN_CONFIGS}: {some_of(hidden)}", is_note=True))
         return problems
 
     def _store_schemas_ids(self, tenants: SourceTenants) -> list[MirrorProblem]:
@@ -162,23 +181,33 @@ class MetadataSync:
                 self._append(change_records(TENANT_RESOURCE, name, before, {**before, SCHEMAS_ID: id}))
         return []
 
-    def _is_selected(self, topic: MetadataResponseTopic) -> bool:
-        """Return whether a topic of the source belongs to the mirror. An existing copy stays until it is deleted."""
-        config, name = self._source.config, topic.name or ""
-        copy_name = local_name(self._controller.latest, config, name)
-        if mirror_of(self._controller.latest, copy_name) == self._source.name:
+    def _is_selected(self, topic: MetadataResponseTopic, config: MirrorConfig) -> bool:
+        """Return whether the mirror copies a topic of the source. An existing copy need not match `topics`."""
+        image = self._controller.latest
+        name = topic.name or ""
+        copy_name = name_prefix(config) + name
+        is_promoted = PROMOTED_TOPIC + copy_name in image.config(MIRROR_RESOURCE, self._source.name)
+        if is_promoted or not follows_source(config, copy_name):
+            return False
+        if mirror_of(image, copy_name) == self._source.name:
             return True
         if topic.is_internal or name in INTERNAL_TOPICS or copy_name == self._env.configs.audit.topic:
             return False
         return is_selected(config, name) and not _OF_ONE_CLUSTER.fullmatch(name)
 
-    def _sync_topic(self, topic: MetadataResponseTopic, configs: DescribeConfigsResult) -> MirrorProblem | None:
+    def _sync_topic(
+        self, topic: MetadataResponseTopic, configs: DescribeConfigsResult, config: MirrorConfig
+    ) -> MirrorProblem | None:
         """Create or update the copy of one topic. Return the problem that prevents it, if any."""
-        if configs.error_code or not topic.partitions:
+        if (configs.error_code and not are_hidden(configs)) or not topic.partitions:
             why = error_name(configs.error_code or topic.error_code)
             return MirrorProblem(f"the source does not describe the settings of topic {topic.name}: {why}")
-        copy_name = local_name(self._controller.latest, self._source.config, configs.resource_name)
-        copy_id = translate_id(self._source.config, copy_name, topic.topic_id)
+        copy_name = name_prefix(config) + configs.resource_name
+        copy_id = topic.topic_id
+        if holds_selection(config, copy_name):
+            copy_id = selection_id(self._controller.latest, copy_name, copy_id)
+        elif topic.name == SCHEMAS_TOPIC and needs_selection(config) and not outdated_brokers(self._controller.latest):
+            return None  # the settings have just changed, and the next run selects the schemas
         if holders := self._stale_holders(copy_id):
             text = f"topic {topic.name} is copied again once broker {min(holders)} has deleted its old replica"
             return MirrorProblem(f"{text}; if that broker is down, start or unregister it")
@@ -190,10 +219,11 @@ class MetadataSync:
             min(len(partition.replica_nodes) for partition in topic.partitions),
             {row.name: row.value or "" for row in rows if row.config_source == ConfigSource.TOPIC},
             {row.name: row.value or "" for row in rows},
+            are_hidden(configs),
         )
         env, source, controller = self._env, self._source, self._controller
         defaults = controller.settings.defaults
-        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms(), copy_name)
+        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
         for step in (sync.delete_replaced, sync.create_or_adopt, sync.add_partitions, sync.update_configs):
             outcome = step(controller.latest, controller.topic_policy())
             if isinstance(outcome, MirrorProblem):

@@ -9,39 +9,54 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import LONG_MAX
-from moldau.core.metadata.mirrors.topic_mapping import is_misplaced, source_name, translate_id
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.mirrored_topics import name_prefix
+from moldau.core.metadata.mirrors.selected_schemas import holds_selection
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
 from moldau.core.protocol.mirror_problems import ProblemCode, code_of_error
-from moldau.core.protocol.mirrors import COPYING, MIRRORING, ORPHANED, MirrorProblem, is_private_copy
+from moldau.core.protocol.mirrors import (
+    COPYING,
+    MIRRORING,
+    ORPHANED,
+    MirrorProblem,
+    is_excluded,
+    is_stopping,
+    source_name,
+)
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import LATEST, FetchingBroker, ReplicaFetcher
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.replication.throttle import ReplicationThrottle
-from moldau.core.server.mirror.source import MirrorSource, code_of_failure, error_name
+from moldau.core.server.mirror.source import CONSUMER, MirrorSource, code_of_failure, error_name
+from moldau.core.server.mirror.source_versions import DIVERGING_EPOCH_SINCE
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 
 if TYPE_CHECKING:
+    from moldau.core.server.mirror.schemas.schema_sync import SchemaSync
     from moldau.core.server.node.environment import NodeEnvironment
 
-CONSUMER = -1  # the replica id and broker epoch in a consumer's requests
 RESPONSES_PER_SECOND = 4  # with a rate limit, responses are kept so small that this many fit into a second
 
 
 class RecordCopier:
     """Assigns a mirror's partitions to fetchers as leaders change in either cluster, and measures their lag."""
 
-    def __init__(self, env: NodeEnvironment, replicas: ReplicaManager, source: MirrorSource) -> None:
+    def __init__(
+        self, env: NodeEnvironment, replicas: ReplicaManager, source: MirrorSource, image: Callable[[], MetadataImage]
+    ) -> None:
+        self._image = image
         self._env = env
         self._replicas = replicas
         self._source = source
+        self._prefix = name_prefix(source.config)
         self.partitions: list[MirroredPartition] = []
+        self.schemas: SchemaSync | None = None  # set while this broker leads a tenant's selected schemas
+        self._copied: list[MirroredPartition] = []  # the partitions that get the source's batches
+        self._stopping: list[MirroredPartition] = []
         self._names: dict[bytes, str] = {}  # the topics' names at the source, by topic id
-        # These two translate the topic id of a private copy of `_schemas`. All other copies have the source's ids.
-        self._source_ids: dict[bytes, bytes] = {}
-        self._local_ids: dict[bytes, bytes] = {}
         self._leaders: dict[MirroredPartition, int] = {}  # the source's leader of each partition that is being fetched
         self._fetchers: dict[int, ReplicaFetcher[MirroredPartition]] = {}
         self._measuring: set[int] = set()  # the source's brokers that are being asked for their end offsets
@@ -54,9 +69,6 @@ class RecordCopier:
         config = self._source.config
         known = {mirrored.partition: mirrored for mirrored in self.partitions}
         led = [partition for partition in self._replicas.all() if partition.log.config.mirror == self._source.name]
-        if config.state == MIRRORING and any(is_private_copy(config, partition.topic) for partition in led):
-            # While one copy of `_schemas` replaces another, both exist. A fetch can name the topic only once.
-            led = [partition for partition in led if not is_misplaced(config, partition.topic)]
         if any(partition not in known for partition in led):
             self.job.run_soon()
         self.partitions = [
@@ -67,32 +79,65 @@ class RecordCopier:
         ]
         for mirrored in known.values():
             self._unassign(mirrored)
-        self._names = {partition.topic_id: source_name(config, partition.topic) for partition in led}
-        self._source_ids = {
-            partition.topic_id: translate_id(config, partition.topic, partition.topic_id)
-            for partition in led
-            if is_private_copy(config, partition.topic)
-        }
-        self._local_ids = {source_id: local_id for local_id, source_id in self._source_ids.items()}
+        self._divide_partitions()
+        self._names = {mirrored.topic_id: source_name(config, mirrored.topic) for mirrored in self.partitions}
         self._throttle.rate = config.bytes_per_second or LONG_MAX
         if config.state != MIRRORING:
             self.stop()
 
+    def _divide_partitions(self) -> None:
+        """Decide for each partition whether it is copied, excluded, being promoted, or filled with selected schemas."""
+        config = self._source.config
+        self._copied = []
+        self._stopping = []
+        selection = None
+        for mirrored in self.partitions:
+            if mirrored.state == ORPHANED and mirrored.config.excluded_topics != config.excluded_topics:
+                mirrored.note_error("")
+            mirrored.config = config
+            if is_stopping(config, mirrored.topic):
+                self._stopping.append(mirrored)
+            elif is_excluded(config, mirrored.topic):
+                mirrored.orphan(config.check)
+            elif holds_selection(config, mirrored.topic) and mirrored.index == 0:
+                selection = mirrored
+            elif holds_selection(config, mirrored.topic):
+                mirrored.orphan(config.check)  # registries use only one partition
+            else:
+                self._copied.append(mirrored)
+                continue
+            self._unassign(mirrored)
+        self._select_schemas(selection)
+
+    def _select_schemas(self, target: MirroredPartition | None) -> None:
+        """Start or stop the job that writes a tenant's schemas."""
+        if self.schemas is not None and self.schemas.target is not target:
+            self.schemas.job.cancel()
+            self.schemas = None
+        if self.schemas is None and target is not None:
+            # This is imported late, because it loads msgspec.
+            from moldau.core.server.mirror.schemas.schema_sync import SchemaSync
+
+            self.schemas = SchemaSync(self._env, self._source, target, self._image, self._throttle)
+
     def stop(self) -> None:
         """Stop fetching. Responses that arrive later are ignored."""
         self.job.cancel()
+        self._select_schemas(None)
         for mirrored in list(self._leaders):
             self._unassign(mirrored)
 
     def tick(self, now_ms: int) -> None:
         """Retry fetches and refresh the source's metadata.
 
-        If the mirror is stopping, finalize (seal) its partitions instead, which aborts their open transactions.
+        The partitions that are being promoted are finalized (sealed) instead, which aborts their open transactions.
         """
+        for mirrored in self._stopping:
+            mirrored.seal()
         if self._source.config.state != MIRRORING:
-            for mirrored in self.partitions:
-                mirrored.seal()
             return
+        if self.schemas is not None:
+            self.schemas.job.tick(self._source.config, now_ms)
         self.job.tick(self._source.config, now_ms)
         for leader, fetcher in list(self._fetchers.items()):
             if fetcher.idle:
@@ -103,22 +148,21 @@ class RecordCopier:
         """Look up the partitions' leaders at the source, fetch from them, and ask them for their end offsets."""
         self.update()  # tiered storage can replace a leader replica without any change in the metadata
         check = self._source.config.check
+        names = dict.fromkeys(self._names[mirrored.topic_id] for mirrored in self._copied)
         try:
-            metadata = yield from self._source.metadata(self._names.values())
+            metadata = yield from self._source.metadata(names)
         except SyncFailed as error:
-            for mirrored in self.partitions:
+            for mirrored in self._copied:
                 # Let partitions that are being copied continue, because their source leaders may still be reachable.
-                if mirrored.state != COPYING:
+                if mirrored.state not in (COPYING, ORPHANED):
                     self._unassign(mirrored)
                     mirrored.note_error(str(error), error.code)
             raise
-        for described in metadata.topics:
-            described.topic_id = self._local_ids.get(described.topic_id, described.topic_id)
         topics = {topic.name: topic for topic in metadata.topics}
         missing = [id for id, name in self._names.items() if name in topics and _is_gone(id, topics[name])]
         self._misses = {id: self._misses.get(id, 0) + 1 for id in missing}
         assigned = []
-        for mirrored in self.partitions:
+        for mirrored in self._copied:
             topic = topics.get(self._names[mirrored.topic_id])
             if topic is not None and self._assign(mirrored, topic, check):
                 assigned.append(mirrored)
@@ -138,12 +182,11 @@ class RecordCopier:
 
         Return whether the partition was added to a fetcher.
         """
-        mirrored.config = self._source.config
         mirrored.is_transient = re.fullmatch(self._source.config.transient_topics, topic.name or "") is not None
         # One broker may have stale metadata, so a topic counts as deleted only after each broker has been asked.
         if self._misses.get(mirrored.topic_id, 0) >= len(self._source.addresses()):
             self._unassign(mirrored)
-            mirrored.state, mirrored.problem, mirrored.check = ORPHANED, "", check
+            mirrored.orphan(check)
             return False
         if mirrored.state == COPYING and _is_outdated(mirrored, topic):
             return False
@@ -154,6 +197,7 @@ class RecordCopier:
             return False
         there = topic.partitions[mirrored.index]
         leader = there.leader_id
+        mirrored.checks_epochs = self._source.version(FetchRequest, leader) >= DIVERGING_EPOCH_SINCE
         if (leader, there.leader_epoch) == (self._leaders.get(mirrored), mirrored.leader_epoch):
             return False
         self._unassign(mirrored)
@@ -189,7 +233,8 @@ class RecordCopier:
                 return
             for topic in response.topics:
                 for listed in topic.partitions:
-                    if not listed.error_code and (mirrored := asked.get((topic.name, listed.partition_index))):
+                    mirrored = asked.get((topic.name, listed.partition_index))
+                    if mirrored is not None and mirrored in self._leaders and not listed.error_code:
                         mirrored.note_source_offset(listed.offset)
                         mirrored.check = check
 
@@ -197,16 +242,15 @@ class RecordCopier:
         self._source.send(leader, ListOffsetsRequest(CONSUMER, topics=list(topics.values())), responded)
 
     def _send(self, leader: int, request: Any, then: Callable[[Any], None], _timeout_ms: int) -> None:
-        """Send a fetcher's Fetch or ListOffsets request to the source, with the source's topic names and ids."""
+        """Send a fetcher's Fetch or ListOffsets request to the source, with the source's topic names."""
         if not isinstance(request, FetchRequest):
-            request.topics[0].name = source_name(self._source.config, request.topics[0].name)
+            request.topics[0].name = request.topics[0].name.removeprefix(self._prefix)
             self._source.send(leader, request, then)
             return
-        # Apache Kafka 3.0 identifies the topics of a fetch by name, and later versions do so by id.
+        # Apache Kafka up to 3.0 identifies the topics of a fetch by name, and later versions do so by id.
         topics: list[FetchTopic | ForgottenTopic] = [*request.topics, *request.forgotten_topics_data]
         for topic in topics:
             topic.topic = self._names.get(topic.topic_id, "")
-            topic.topic_id = self._source_ids.get(topic.topic_id, topic.topic_id)
         request.max_bytes = min(request.max_bytes, self._throttle.rate // RESPONSES_PER_SECOND + 1)
         self._source.send(leader, request, partial(self._fetched, leader, then), "fetch")
 
@@ -221,8 +265,6 @@ class RecordCopier:
                 mirrored.note_error(f"cannot fetch from the source's broker {where}: {cause}", code)
             self.job.run_soon()
         else:
-            for topic in outcome.responses:
-                topic.topic_id = self._local_ids.get(topic.topic_id, topic.topic_id)
             if outcome.responses and outcome.responses[0].topic:
                 ids = {name: id for id, name in self._names.items()}
                 for topic in outcome.responses:

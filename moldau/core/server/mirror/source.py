@@ -15,13 +15,17 @@ from moldau.core.base.pending import Pending
 from moldau.core.net.foreign_cluster import ForeignCluster
 from moldau.core.net.network_client import NodeLogin
 from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import MirrorConfig
+from moldau.core.protocol.schema import schema_of
 from moldau.core.server.config.cluster_config import parse_address
 from moldau.core.server.mirror.login_cipher import LoginCipher
+from moldau.core.server.mirror.msk_login import msk_token, require_usable
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed
-from moldau.security.mirror_login import EXTENSIONS
+from moldau.security.mirror_login import AWS_MSK_IAM, EXTENSIONS
 from moldau.security.redaction import Redactor, secrets_in
 from moldau.security.sasl.sasl_client import OAUTHBEARER
 from moldau.security.tls.client_settings import load_context
@@ -29,6 +33,8 @@ from moldau.security.tls.client_settings import load_context
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
+CONSUMER = -1  # the replica id and broker epoch in a consumer's requests
+FETCH_VERSION_MIN = 11
 CAUSE_MAX = 500  # the source chooses the text of a failed login, so its length is limited
 _ERROR_NAMES = {code.value: code.name for code in ErrorCode}
 
@@ -58,6 +64,7 @@ class MirrorSource:
         self._login_problem = ""  # while this is set, nothing is sent
         try:
             login = LoginCipher(env).decrypt(config) if config.login else {}
+            require_usable(login, is_enabled=env.configs.cluster.mirror_uses_aws)
         except ConfigError as error:
             login, self._login_problem = {}, str(error)
         self._redactor = Redactor(secrets_in(login))
@@ -103,21 +110,53 @@ class MirrorSource:
         known = list(dict.fromkeys([*bootstrap, *self.brokers.values()]))
         return [address for address in known if address not in self._unreachable] or known
 
-    def ask(self, broker: int, request: Any) -> Pending[RequestOutcome]:
+    def ask(self, broker: int, request: Any, purpose: str = "") -> Pending[RequestOutcome]:
         """Send a request to one of the source's brokers. The result is the response or a RequestFailure."""
         outcome: Pending[RequestOutcome] = Pending()
-        self.send(broker, request, outcome.complete)
+        self.send(broker, request, outcome.complete, purpose)
         return outcome
+
+    def ask_broker(self, broker: int, request: Any, purpose: str = "") -> Steps[Any]:
+        """Return the response of one broker. Raise SyncFailed if it does not respond."""
+        response = yield self.ask(broker, request, purpose)
+        if isinstance(response, RequestFailure):
+            cause = self.explain(self.brokers.get(broker), response)
+            raise SyncFailed(
+                f"cannot fetch from the source's broker {broker}: {cause}",
+                code_of_failure(response, ProblemCode.FETCH_FAILED),
+            )
+        return response
+
+    def version(self, request: type, broker: int | None = None) -> int:
+        """Return the highest version of a request that a broker offers, or -1. None is the broker of `ask_any`.
+
+        A broker that was never connected is assumed to be like another one. If it is not, the next attempt is right.
+        """
+        key = schema_of(request).key
+        known = self._cluster.versions
+        if not known:
+            return APIS[key].max_version
+        address = self._any_address() if broker is None else self.brokers.get(broker)
+        ranges = known[address] if address is not None and address in known else next(iter(known.values()))
+        return ranges.get(key, (0, -1))[1]
+
+    def _any_address(self) -> NodeAddress:
+        addresses = self.addresses()
+        return addresses[self._turn % len(addresses)]
 
     def ask_any(self, request: Any) -> Steps[Any]:
         """Return the response of any broker. Raise SyncFailed if it does not respond; the next call tries another."""
         if self._login_problem:
             raise SyncFailed(self._login_problem)
-        addresses = self.addresses()
         turn, outcome = self._turn, Pending[RequestOutcome]()
-        address = addresses[turn % len(addresses)]
+        address = self._any_address()
         self._send_to(address, request, outcome.complete, "")
         response = yield outcome
+        if response is RequestFailure.UNSUPPORTED:
+            name = APIS[schema_of(type(request)).key].name
+            raise SyncFailed(
+                f"the source does not support {name} in a version that a mirror can use", ProblemCode.UNSUPPORTED_API
+            )
         if isinstance(response, RequestFailure):
             self._turn = turn + 1
             cause = self.explain(address, response)
@@ -133,6 +172,12 @@ class MirrorSource:
         """Return the source's metadata for these topics, or for all if None. Raise SyncFailed for a wrong cluster."""
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         response: MetadataResponse = yield from self.ask_any(MetadataRequest(wanted, allow_auto_topic_creation=False))
+        if self.version(FetchRequest) < FETCH_VERSION_MIN:
+            self.try_another_broker()
+            raise SyncFailed(
+                f"the source lacks Fetch version {FETCH_VERSION_MIN}; upgrade it, or use MirrorMaker",
+                ProblemCode.UNSUPPORTED_API,
+            )
         cluster_id, expected = response.cluster_id or "", self.config.cluster_id
         if cluster_id == self._own_cluster_id:
             raise SyncFailed("the source has this cluster's own id: a mirror needs a separately created cluster")
@@ -158,12 +203,14 @@ def _node_login(login: Mapping[str, str], cluster: ForeignCluster) -> NodeLogin:
 
         return access_token(login).text
 
+    mechanism = login.get("sasl.mechanism", "")
+    tokens: dict[str, Callable[[], str]] = {OAUTHBEARER: token, AWS_MSK_IAM: partial(msk_token, login)}
     return NodeLogin(
         tls=cache(partial(load_context, login)) if login.get("security.protocol", "").endswith("SSL") else None,
-        mechanism=login.get("sasl.mechanism", ""),
+        mechanism=OAUTHBEARER if mechanism in tokens else mechanism,
         user=login.get("sasl.username", ""),
         password=login.get("sasl.password", ""),
         extensions=tuple(pair.strip() for pair in login.get(EXTENSIONS, "").split(",") if pair),
-        token=token if login.get("sasl.mechanism") == OAUTHBEARER else None,
+        token=tokens.get(mechanism),
         foreign=cluster,
     )

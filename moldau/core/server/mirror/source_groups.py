@@ -10,6 +10,7 @@ from moldau.core.base.errors import ErrorCode, some_of
 from moldau.core.coordinators.group.requests import CLASSIC_TYPE, NO_EPOCH, SHARE_TYPE, OffsetToCommit
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import name_prefix, topics_of
+from moldau.core.metadata.mirrors.selected_schemas import holds_selection
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
@@ -20,10 +21,15 @@ from moldau.core.protocol.messages.find_coordinator import FindCoordinatorReques
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponse
-from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from moldau.core.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponseGroup,
+)
 from moldau.core.protocol.mirror_problems import ProblemCode, code_of_error
-from moldau.core.protocol.mirrors import PENDING_OFFSETS, MirrorProblem
+from moldau.core.protocol.mirrors import PENDING_OFFSETS, MirrorProblem, follows_source
 from moldau.core.server.mirror.source import MirrorSource, code_of_failure, error_name
+from moldau.core.server.mirror.source_versions import SEVERAL_GROUPS_SINCE, SEVERAL_KEYS_SINCE, STABLE_OFFSETS_SINCE
 from moldau.core.server.mirror.sync_job import Steps
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
@@ -60,12 +66,17 @@ class SourceGroups:
         self._source = source
         self.prefix = name_prefix(source.config)
         ids = {topic.topic_id for topic in metadata.topics if topic.partitions}
-        self.topics = {topic.name: topic for topic in topics_of(image, source.name) if topic.id in ids}
-        self._names = {topic.id: name for name, topic in self.topics.items()}
+        self.topics = {
+            topic.name: topic
+            for topic in topics_of(image, source.name)
+            if topic.id in ids and follows_source(source.config, topic.name)
+        }
+        self._names = {topic.topic_id: self.prefix + (topic.name or "") for topic in metadata.topics}
+        self.consumed: dict[str, set[str]] = {}  # all topics of each group whose offsets were read, with `prefix`
         related = {source.config.tenant, *source.config.source_tenants}
         related |= {name.partition(NAME_SEPARATOR)[0] for name in self.topics if NAME_SEPARATOR in name}
         self._unrelated_tenants = {name: tenant for name, tenant in image.tenants.items() if name not in related}
-        self._source_topics = [topic for topic in metadata.topics if topic.topic_id in self._names]
+        self._source_topics = [topic for topic in metadata.topics if self._names[topic.topic_id] in self.topics]
         self._ends: dict[tuple[str, int], int] = {}  # the source's end offsets, by local topic name and partition
         self._silent_brokers: set[int] = set()
         self._reported: dict[tuple[str, bool, str], set[str]] = {}
@@ -99,6 +110,12 @@ class SourceGroups:
     def locate(self, names: Sequence[str]) -> Steps[list[SourceGroup]]:
         """Look up the coordinators of consumer groups, which need not exist."""
         groups = []
+        if self._source.version(FindCoordinatorRequest) < SEVERAL_KEYS_SINCE:
+            for name in names:
+                response = yield from self._source.ask_any(FindCoordinatorRequest(name))
+                if self._is_readable("no coordinator", response.error_code):
+                    groups.append(SourceGroup(name, response.node_id))
+            return groups
         for batch in batched(names, GROUPS_PER_REQUEST):
             response = yield from self._source.ask_any(FindCoordinatorRequest(coordinator_keys=list(batch)))
             rows = [row for row in response.coordinators if self._is_readable("no coordinator", row.error_code)]
@@ -127,27 +144,50 @@ class SourceGroups:
         broker, is_share = batch[0].broker, batch[0].kind == SHARE_TYPE
         if broker in self._silent_brokers:
             return {}
-        request: object
-        if is_share:
-            shares = [DescribeShareGroupOffsetsRequestGroup(group.name, None) for group in batch]
-            request = DescribeShareGroupOffsetsRequest(shares)
-        else:
-            consumers = [OffsetFetchRequestGroup(group.name, topics=None) for group in batch]
-            request = OffsetFetchRequest(groups=consumers, require_stable=stable)
-        response = yield self._source.ask(broker, request)
         offsets = {}
-        for group in response.groups if self._has_responded(broker, response) else ():
+        for group in (yield from self._fetch_offsets(batch, stable=stable)):
             rows = list(self._rows(group, is_share=is_share))
             if all(self._is_readable(group.group_id, code) for code in (group.error_code, *dict(rows))):
                 offsets[group.group_id] = [offset for _, offset in rows if offset.offset >= 0]
         return offsets
 
+    def _fetch_offsets(self, batch: Sequence[SourceGroup], *, stable: bool) -> Steps[list[Any]]:
+        """Ask a coordinator for all offsets of its groups, and return each group's part of the response."""
+        broker = batch[0].broker
+        version = self._source.version(OffsetFetchRequest, broker)
+        request: object
+        if batch[0].kind == SHARE_TYPE:
+            shares = [DescribeShareGroupOffsetsRequestGroup(group.name, None) for group in batch]
+            request = DescribeShareGroupOffsetsRequest(shares)
+        elif version >= SEVERAL_GROUPS_SINCE:
+            consumers = [OffsetFetchRequestGroup(group.name, topics=None) for group in batch]
+            request = OffsetFetchRequest(groups=consumers, require_stable=stable)
+        else:
+            return (yield from self._fetch_singly(batch, stable=stable and version >= STABLE_OFFSETS_SINCE))
+        response = yield self._source.ask(broker, request)
+        return response.groups if self._has_responded(broker, response) else []
+
+    def _fetch_singly(self, batch: Sequence[SourceGroup], *, stable: bool) -> Steps[list[OffsetFetchResponseGroup]]:
+        """Read the offsets of groups from an older coordinator, which needs one request for each."""
+        outcomes = [
+            self._source.ask(group.broker, OffsetFetchRequest(group.name, None, require_stable=stable))
+            for group in batch
+        ]
+        parts = []
+        for group, outcome in zip(batch, outcomes, strict=True):
+            response = yield outcome
+            if self._has_responded(group.broker, response):
+                parts.append(OffsetFetchResponseGroup(group.name, response.topics, response.error_code))
+        return parts
+
     def _rows(self, group: Any, *, is_share: bool) -> Iterator[tuple[int, OffsetToCommit]]:
         """Yield the error code and the offset of each mirrored partition in one group's part of a response."""
         for row in group.topics:
             name = row.topic_name if is_share else row.name  # OffsetFetch has only topic ids from version 10 on
-            topic = self.topics.get(self.prefix + name if name else self._names.get(row.topic_id, ""))
-            if topic is None:
+            name = self.prefix + name if name else self._names.get(row.topic_id, "")
+            self.consumed.setdefault(self.prefix + group.group_id, set()).add(name)
+            topic = self.topics.get(name)
+            if topic is None or holds_selection(self._source.config, name):  # a selection has its own offsets
                 continue
             for part in row.partitions:
                 if is_share:

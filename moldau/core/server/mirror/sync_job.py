@@ -33,6 +33,13 @@ class SyncFailed(MoldauError):
         self.code = code
 
 
+def next_turn(soon: Callable[[Callable[[], None]], object]) -> Pending[bool]:
+    """Return a result that arrives after the event loop has served its clients."""
+    turn: Pending[bool] = Pending()
+    soon(partial(turn.complete, True))
+    return turn
+
+
 class SyncJob:
     """Runs a job at the mirror's interval, and at once when the mirror's settings change. Runs never overlap."""
 

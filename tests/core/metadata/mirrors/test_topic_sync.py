@@ -11,7 +11,8 @@ from moldau.core.log.config import LogConfig
 from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.metadata import record_serde
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
-from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, change_problem, mirror_of
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, change_problem, mirror_of, promoted_topics
+from moldau.core.metadata.mirrors.selected_schemas import selection_id
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
@@ -19,8 +20,12 @@ from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MirrorConfig, Mir
 from moldau.core.protocol.stored.metadata import ConfigRecord
 from tests.support.metadata.images import Random, replayed, with_brokers, with_topics
 
+BEFORE = "message.timestamp.before.max.ms"
+AFTER = "message.timestamp.after.max.ms"
+DIFFERENCE = "message.timestamp.difference.max.ms"
+UNLIMITED = str(2**63 - 1)
 WRITABLE = with_topics(NewTopic("orders", 2))
-SOURCE = SourceTopic("orders", WRITABLE.topics_by_name["orders"].id, (4, 7), 3, {}, {})
+SOURCE = SourceTopic("orders", WRITABLE.topics_by_name["orders"].id, (4, 7), 3, {}, {AFTER: "3600000"})
 CONFIG = MirrorConfig(local_configs=("segment.ms",))
 
 # Metadata records as release 0.5 stores them. Later releases must read these bytes.
@@ -39,8 +44,7 @@ STORED = [
 
 def synced(image: MetadataImage, mirror: str = "old", **changes: Any) -> Any:
     """Return the image after one sync with a changed SOURCE, or the first problem."""
-    source = SOURCE._replace(**changes)
-    sync = TopicSync(mirror, CONFIG, source, TopicDefaults(), Random(), 0, source.name)
+    sync = TopicSync(mirror, CONFIG, SOURCE._replace(**changes), TopicDefaults(), Random(), 0)
     for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
         outcome = step(image, TenantTopicPolicy(image, LogConfig()))
         if isinstance(outcome, MirrorProblem):
@@ -68,7 +72,7 @@ def test_two_copies_of_each_other_settle_on_one_epoch() -> None:
 
 def test_inherited_retention_is_copied_and_local_configs_are_kept() -> None:
     overrides = {"flush.ms": "5", "min.insync.replicas": "3", "segment.ms": "9", "vendor.only": "x", MIRROR: "theirs"}
-    effective = {"retention.ms": "-1", "cleanup.policy": "delete", "segment.bytes": "2000000"}
+    effective = {**SOURCE.effective, "retention.ms": "-1", "cleanup.policy": "delete", "segment.bytes": "2000000"}
     image = synced(with_brokers(), overrides=overrides, effective=effective)
     assert image.config(ResourceType.TOPIC, "orders") == {MIRROR: "old", "flush.ms": "5", "retention.ms": "-1"}
     image = replayed(image, [ConfigRecord(ResourceType.TOPIC, "orders", "segment.ms", "7")])
@@ -120,7 +124,7 @@ def test_only_a_programs_changelog_is_replaced(name: str, policy: str, manifest_
     image = synced(with_brokers(), manifest_mirror, name="my-shop-program-manifest", id=b"m" * 16)
     image = synced(image, name=name, overrides=configs)
     recreated = SOURCE._replace(name=name, id=b"x" * 16, overrides=configs)
-    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0, name)
+    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0)
     assert bool(sync.delete_replaced(image, TenantTopicPolicy(image, LogConfig()))) == is_replaced
 
 
@@ -131,3 +135,37 @@ def test_stored_mirror_metadata_is_read() -> None:
     assert (config.created_ms, config.cluster_id, config.stop_epoch) == (1_800_000_000_000, "abc", 64_310_400)
     assert load_struct(config.metadata_report, SyncReport) == SyncReport("", [MirrorProblem("x", "t")])
     assert image.config(ResourceType.TOPIC, "orders") == {MIRROR: "old", FORCED_EPOCH: "20000"}
+
+
+@pytest.mark.parametrize(
+    ("overrides", "effective", "expected"),
+    [
+        ({}, {DIFFERENCE: UNLIMITED}, {AFTER: UNLIMITED}),
+        ({DIFFERENCE: "5"}, {}, {BEFORE: "5", AFTER: "5"}),
+        ({}, {DIFFERENCE: "5", BEFORE: UNLIMITED, AFTER: "7"}, {BEFORE: "5", AFTER: "7"}),
+        ({"segment.bytes": "1000"}, SOURCE.effective, {"segment.bytes": "1048576"}),
+    ],
+)
+def test_a_copy_accepts_what_kafka_3_accepted(overrides, effective, expected) -> None:
+    image = synced(with_brokers(), overrides=overrides, effective=effective)
+    assert image.config(ResourceType.TOPIC, "orders") == {MIRROR: "old", **expected}
+
+
+def test_an_unusable_setting_comes_with_a_next_step() -> None:
+    assert "topic.configs.local" in synced(with_brokers(), overrides={"delete.retention.ms": "-1"}).text
+
+
+def test_a_topic_is_not_adopted_from_a_source_that_may_be_its_copy() -> None:
+    assert "may have only a copy" in synced(WRITABLE, hides_configs=True).text
+
+
+def test_the_stored_settings_of_release_0_6_are_read() -> None:
+    stored = [
+        b"\x01\x04\x00|\x04old\x18status.schemas.selected\x05true\x00",
+        b"\x01\x04\x00|\x04old\x11promoting.topics\x04b.*\x00",
+        b"\x01\x04\x00|\x04old\x17status.promoted.orders\x04o.*\x00",
+    ]
+    image = replayed(WRITABLE, list(map(record_serde.decode, stored)))
+    assert active_mirrors(image)["old"] == MirrorConfig(selects_schemas=True, promoting="b.*")
+    assert promoted_topics(image, "old") == {"orders": "o.*"}
+    assert selection_id(image, "red._schemas", b"s" * 16).hex() == "2d881557f212ec20706a477efe09a144"

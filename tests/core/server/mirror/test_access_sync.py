@@ -96,7 +96,7 @@ def test_selected_topics_bring_no_other_rights_and_missing_rights_are_reported(s
     assert "describe-configs on them): jobs" in str(wait_until_caught_up(new.root).notes)
     with mirror_control(new.root) as control:
         control.alter({"sync.acls": "true"})
-        wait_until(lambda: "set sync.acls=false" in str(control.status().problems), "the denial is reported")
+    assert "the source hides its ACLs" in str(wait_until_caught_up(new.root).notes)
 
     create_acls(old.root, parse("allow User:ANONYMOUS describe on cluster"))
     wait_until_caught_up(new.root)
@@ -106,6 +106,27 @@ def test_selected_topics_bring_no_other_rights_and_missing_rights_are_reported(s
         assert "aborted records" in str(control.status().notes)
         create_acls(old.root, parse("allow User:ANONYMOUS describe-configs on group *"))
         wait_until(lambda: "aborted records" not in str(control.status().notes), "the new right is noticed")
+        delete_acls(old.root, [AclFilter(*acl) for acl in parse("allow User:ANONYMOUS describe on cluster")])
+        wait_until(lambda: "set sync.acls=false" in str(control.status().problems), "stale copies are a problem")
+
+
+def test_a_source_that_hides_a_topics_configs_changes_none_here(site):
+    old = site({"super.users": f"User:{ROOT}"})
+    new = site()
+    Admin(old.root).create_unless_exists("orders", 1, 1, {"retention.ms": "7000000"})
+    reading, describing = parse("allow User:* read on topic *\nallow User:* describe-configs on topic *")
+
+    def retention(*, is_hidden):
+        assert ("hides the settings" in str(wait_until_caught_up(new.root).notes)) == is_hidden
+        return next(row.value for row in Admin(new.root).topic_configs("orders") if row.name == "retention.ms")
+
+    create_acls(old.root, [reading])
+    start_mirror(new.root, old.server.bootstrap)
+    assert retention(is_hidden=True) == "-1"
+    create_acls(old.root, [describing])
+    assert retention(is_hidden=False) == "7000000"
+    delete_acls(old.root, [AclFilter(*describing)])
+    assert retention(is_hidden=True) == "7000000"
 
 
 def test_a_tenant_moves_into_another_tenant_that_cannot_see_the_mirror(site, request):

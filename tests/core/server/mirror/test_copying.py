@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
 from typing import Any
 
 import pytest
 
 from moldau.client.mirrors.promotion import promote
+from moldau.client.mirrors.topic_promotion import TopicsControl
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.log.follower_append import append_replicated
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.protocol.messages.fetch import FetchResponse
@@ -23,107 +21,23 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
 )
-from moldau.core.protocol.mirrors import COPYING, ORPHANED, STOPPED, WAITING, PartitionReport
+from moldau.core.protocol.mirrors import (
+    COPYING,
+    FORCED_EPOCH,
+    ORPHANED,
+    PROMOTING,
+    SEALED,
+    WAITING,
+    MirrorConfig,
+)
 from tests.support.log.log_rig import stored
 from tests.support.virtual_cluster.cluster_simulation import NOW_MS
-from tests.support.virtual_cluster.object_store import StoreService, VirtualJobs
-from tests.support.virtual_cluster.sites import INTERVAL_MS, Site, SiteControl
+from tests.support.virtual_cluster.mirror_pair import TOPIC, Pair
+from tests.support.virtual_cluster.sites import INTERVAL_MS, SiteControl
 from tests.support.virtual_cluster.tiered_simulation import TIERED_SETTINGS
 
-TOPIC = "clicks"
 COMPACTED = {"cleanup.policy": "compact"}
 TWO_DAYS_MS = 2 * 86_400_000
-
-
-class Pair:
-    """A source with one topic, and a second cluster. There are no faults except those that a test causes."""
-
-    def start(
-        self, configs: Mapping[str, str] = {}, sizes: tuple[int, int] = (1, 1), settings: Mapping[str, str] = {}
-    ) -> None:
-        """Start both clusters. The topic has one partition for each broker of the source."""
-        settings = {"replica.socket.timeout.ms": "30000", **settings}
-        self.source = Site(0, sizes[0], None, settings)
-        self.copy = Site(0, sizes[1], self.source, settings)
-        self.machines = self.source.machines | self.copy.machines
-        self.source.network.heal()
-        self.run = self.source.run
-        self.set_time(NOW_MS)
-        for site in (self.source, self.copy):
-            self.restart(site)
-        self.source.create_topic(TOPIC, sizes[0], 1, configs)
-        self.source.wait("a leader", lambda: self.source.leader(TOPIC))
-
-    def set_time(self, wall_ms: int) -> None:
-        self.wall_ms = wall_ms
-        for machine in self.machines.values():
-            machine.clock.speed, machine.clock.wall_offset_ms, machine.disk.now_ms = 1, wall_ms, wall_ms
-
-    def stop(self, site: Site) -> None:
-        for machine in site.machines.values():
-            machine.stop(power=False)
-
-    def restart(self, site: Site) -> None:
-        self.stop(site)
-        site.start()
-        service = StoreService(site.timeline, Counter())
-        for process in site.processes:
-            process.remote_jobs = VirtualJobs(process, service)
-        site.wait("all brokers", lambda: len(site.brokers()) == site.size)
-
-    def write(self, *offsets: int, value: bytes = b"value", index: int = 0, **options: Any) -> None:
-        """Append one batch with these offsets at the source. Gaps stand for compacted records."""
-        leader = self.source.leader(TOPIC, index)
-        records = [Record(offset, self.wall_ms, b"key", value) for offset in offsets]
-        batch = build_batch(records, base_offset=offsets[0], leader_epoch=leader.leader_epoch, **options)
-        assert append_replicated(leader.log, batch, leader.leader_epoch) is None
-        self.run(20)
-
-    def mirror(self, settings: Mapping[str, str] = {}) -> None:
-        self.copy.mirror(self.source, settings)
-        self.catch_up()
-
-    def catch_up(self) -> None:
-        end = self.source.leader(TOPIC).high_watermark
-        self.copy.wait("the copy", lambda: (self.report().state, self.report().copied_offset) == (COPYING, end))
-
-    def report(self, index: int = 0) -> PartitionReport:
-        partitions = self.copy.status().partitions
-        return partitions[index] if partitions else PartitionReport(topic=TOPIC, partition=index)
-
-    def stop_reason(self) -> str:
-        self.copy.wait("a stop", lambda: self.report().state == STOPPED)
-        return self.report().problem
-
-    def logs(self) -> list[Any]:
-        """Return the logs of the copy's replicas."""
-        return [broker.directories.get(TOPIC, 0) for broker in self.copy.brokers()]
-
-    def assert_equal_logs(self) -> None:
-        assert list(map(stored, self.logs())) == [stored(self.source.leader(TOPIC).log)] * self.copy.size
-
-    def rewrite(self, kind: type, change: Callable[[Any], None]) -> None:
-        """Let `change` edit the responses of this kind that the source's first broker gives to the copy."""
-        process: Any = self.copy.processes[-1]
-        send = process.send
-
-        def rewriting(to: Any, request: Any, then: Any, *rest: Any) -> None:
-            def responded(response: Any) -> None:
-                if to.host == "node1" and isinstance(response, kind):
-                    change(response := deepcopy(response))
-                then(response)
-
-            send(to, request, responded, *rest)
-
-        process.send = rewriting
-
-
-@pytest.fixture
-def pair(caplog: pytest.LogCaptureFixture) -> Iterator[Pair]:
-    yield (sites := Pair())
-    sites.source.close()
-    sites.copy.close()
-    assert not [record.exc_text for record in caplog.get_records("call") if record.exc_info]
 
 
 # -- offsets
@@ -468,3 +382,54 @@ def test_a_partition_is_not_sealed_while_too_few_replicas_are_in_sync(pair: Pair
     pair.copy.alter({"state": "stopping"})
     pair.run(6000)
     assert (pair.report().state, pair.report().problem) == (WAITING, "too few replicas are in sync here")
+
+
+def test_an_excluded_topic_is_not_copied_until_it_is_included_again(pair: Pair) -> None:
+    pair.start()
+    pair.write(0)
+    pair.mirror()
+    pair.copy.alter({"topics.exclude": TOPIC})
+    pair.write(1)
+    pair.run(3 * INTERVAL_MS)
+    assert (pair.report().is_excluded, pair.report().copied_offset) == (True, 1)
+    assert "excluded topics get no further records" in str(pair.copy.status().notes)
+    pair.copy.alter({"topics.exclude": ""})
+    pair.catch_up()
+    pair.assert_equal_logs()
+    pair.copy.alter({"topics.exclude": TOPIC})
+    pair.write(2)
+    assert promote(SiteControl(pair.copy), force=False, quiet_s=0).copied_offsets == {(TOPIC, 0): 2}
+
+
+@pytest.mark.slow
+def test_a_topic_is_promoted_while_another_one_receives_records(pair: Pair) -> None:
+    pair.start(sizes=(1, 3))
+    pair.source.create_topic("orders", 2, 1, {})
+    pair.mirror()
+
+    def keep_writing(pause_ms: float) -> None:
+        pair.write(pair.source.leader(TOPIC).log.end_offset)
+        pair.run(pause_ms)
+
+    pair.copy.pause = keep_writing
+    promote(TopicsControl(SiteControl(pair.copy), MirrorConfig(), "ord.*"), force=False, quiet_s=0.3)
+    pair.run(3 * INTERVAL_MS)
+    assert pair.copy.leader("orders").log.config.mirror == ""
+    assert (list(pair.copy.status().topics), pair.copy.status().troubles) == ([TOPIC], {})
+    pair.assert_equal_logs()
+
+
+@pytest.mark.slow
+def test_a_forced_promotion_of_some_topics_survives_a_restart_and_leaves_the_others_alone(pair: Pair) -> None:
+    pair.start()
+    pair.source.create_topic("orders", 1, 1, {})
+    pair.write(0, producer=ProducerSequence(7, 0, 0), transactional=True)
+    pair.mirror()
+    pair.copy.alter({PROMOTING: TOPIC, "forced": "true"})
+    pair.restart(pair.copy)
+    pair.copy.wait("both states", lambda: [part.state for part in pair.copy.status().partitions] == [SEALED, COPYING])
+    last = promote(TopicsControl(SiteControl(pair.copy), MirrorConfig(), TOPIC), force=True)
+    assert [partition.aborted_transactions for partition in last.partitions] == [1]
+    promote(SiteControl(pair.copy), force=False, quiet_s=0)
+    image = pair.copy.brokers()[0].controller.image
+    assert [FORCED_EPOCH in image.config(ResourceType.TOPIC, name) for name in (TOPIC, "orders")] == [True, False]

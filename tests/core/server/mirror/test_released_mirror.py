@@ -10,8 +10,9 @@ from moldau.client.config import Connection
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.commands import Commands
-from tests.support.mirrors import promote_mirror, wait_until_caught_up
+from tests.support.mirrors import mirror_control, promote_mirror, stored_schemas, wait_until_caught_up
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
+from tests.support.waiting import wait_until
 from tests.support.workloads.producer_load import committed_offsets, read_all
 
 pytestmark = pytest.mark.essential
@@ -20,6 +21,7 @@ STORED_ADDRESS = "source.invalid:9092"
 SETTINGS = {
     **SMALL_INTERNAL_TOPICS,
     **KEEP_OFFSETS,
+    "offsets.retention.check.interval.ms": "200",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS;User:mirror",
 }
@@ -84,3 +86,31 @@ def test_a_mirror_of_0_5_continues_and_is_promoted(tmp_path, capsys):
         }
         assert committed_offsets(copy, "orders", "billing", 2) == {0: 1, 1: 1}
         assert [acl["principal"] for acl in Commands(copy, capsys).json("acl list")] == ["User:bob"]
+
+
+def test_a_tenant_of_0_5_loses_only_the_schemas_groups_and_acls_of_other_teams(tmp_path, capsys):
+    """Release 0.5 (8e0d02014) mirrored `red-.*` into the tenant `red`, and its registry wrote the source's schemas.
+
+    The subjects are `red-orders-key`, `com.red.Order`, `blue-orders-value` and `com.blue.Order`, and a record uses the
+    second. The group `blue-backup` has an offset in `_schemas`. Both teams have an ACL on their group for `User:*`.
+    """
+    unpack_sample(Path(__file__).with_name("tenant_mirror_8e0d02014.tar.xz"), tmp_path)
+    assert b"com.blue.Order" in next(tmp_path.glob("copy/**/red._schemas-0/*.log")).read_bytes()
+    with sites(tmp_path) as (_, copy):
+        promote_mirror(copy)
+    with sites(tmp_path) as (_, copy):
+        data = stored_schemas(copy, "red")
+        assert ("red-orders-key" in data, "com.red.Order" in data, "blue" in data) == (True, True, False)
+        at_copy = Commands(copy, capsys)
+        wait_until(lambda: "blue" not in str(at_copy.json("group list")), "the group without offsets has expired")
+        for listing in ("acl list", "group list"):
+            text = str(at_copy.json(listing))
+            assert ("red-billing" in text, "blue" in text) == (True, False)
+
+
+def test_the_status_says_how_to_clean_a_tenant_that_was_promoted_with_all_schemas(tmp_path):
+    unpack_sample(Path(__file__).with_name("tenant_mirror_8e0d02014.tar.xz"), tmp_path)
+    outdated = mock.patch("moldau.core.server.mirror.metadata_sync.outdated_brokers", return_value=["1"])
+    with outdated, sites(tmp_path) as (_, copy), mirror_control(copy) as control:
+        promote_mirror(copy)
+        assert "Then delete topic red._schemas" in str(control.status().notes)

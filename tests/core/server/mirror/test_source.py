@@ -19,7 +19,6 @@ from moldau.client.config import Connection
 from moldau.client.mirrors.mirror_admin import mirror_settings
 from moldau.client.mirrors.source_login import login_settings
 from moldau.core.base.errors import KafkaError
-from moldau.core.net.node_connection import NodeConnection
 from tests.support.brokers.kafka_properties import properties
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.threaded_broker import ThreadedBroker
@@ -35,7 +34,6 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 PASSWORD = "marked-password"
-FETCH = 1
 
 
 @pytest.fixture(scope="module")
@@ -170,22 +168,3 @@ def test_a_mirror_needs_the_right_to_create_acls(source, target: ThreadedBroker,
     Commands(target.bootstrap, capsys)("acl create allow User:ANONYMOUS alter-configs on cluster kafka-cluster")
     with pytest.raises(KafkaError, match="Cluster authorization failed"):
         start_mirror(target.bootstrap, source.plaintext)
-
-
-def test_a_source_needs_fetch_version_12_which_uses_topic_names(source, target: ThreadedBroker, monkeypatch) -> None:
-    send_version, highest = NodeConnection.send_version, 11
-
-    def with_old_fetch(connection, request, version, then, deadline) -> None:
-        def lowered(response) -> None:
-            for api in getattr(response, "api_keys", ()):
-                if api.api_key == FETCH:
-                    api.max_version = highest
-            then(response)
-
-        send_version(connection, request, version, lowered, deadline)
-
-    monkeypatch.setattr(NodeConnection, "send_version", with_old_fetch)
-    start_mirror(target.bootstrap, source.plaintext)
-    wait_for_problem(target, "upgrade it to Apache Kafka 3.0")
-    highest = 12
-    assert_copied(target)

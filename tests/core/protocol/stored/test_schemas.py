@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.store.records import KeyType, SchemasKey, parse_key, parse_value
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, parse_key, parse_value
 
 KEYS = [
     (

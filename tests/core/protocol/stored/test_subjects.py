@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry import subjects
-from moldau.registry.subjects import QualifiedSubject
+from moldau.core.protocol.stored import subjects
+from moldau.core.protocol.stored.subjects import QualifiedSubject
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 DEFAULT_CONTEXT = "."
 GLOBAL_CONTEXT = ".__GLOBAL"  # All contexts inherit their compatibility level and mode from this context.
+TENANT_CONTEXT_PREFIX = ".__tenant."  # Moldau's registry stores the schemas of tenants in such contexts.
 ANY_CONTEXT = ":*:"
 LENGTH_MAX = 16_384  # the maximum length of a subject name, in characters
 
@@ -64,3 +65,11 @@ def matches(text: str, prefix: str) -> bool:
         return parse(text).name.startswith(prefix.removeprefix(ANY_CONTEXT))
     wanted, subject = parse(prefix), parse(text)
     return subject.context == wanted.context and subject.name.startswith(wanted.name)
+
+
+def in_scope(subject: str, scope: str | None) -> bool:
+    """Return whether `scope` is this subject, its context, or None for the whole registry."""
+    if scope is None or subject == scope:
+        return True
+    wanted = parse(scope)
+    return not wanted.name and wanted.context == context_of(subject)

@@ -19,14 +19,17 @@ schema may have been deleted.
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Any, NamedTuple
 
 import msgspec
 
 TENANT = "default"
+DIGEST_BYTES = 16
 
 
 class KeyType(StrEnum):
@@ -98,3 +101,26 @@ def parse_value(data: bytes | None) -> dict[str, Any]:
     except (msgspec.DecodeError, RecursionError):
         return {}
     return value if isinstance(value, dict) else {}
+
+
+def digest_of(text: str, references: Iterable[tuple[str, str, int]], metadata: Any, rule_set: Any) -> bytes:
+    """Return the MD5 hash of a schema's content.
+
+    It matches the hash of Confluent's registry, except for schemas with metadata or rules.
+    """
+    hashed = hashlib.md5(text.encode(), usedforsecurity=False)
+    for name, subject, version in references:
+        hashed.update(name.encode() + subject.encode() + version.to_bytes(4, "big", signed=True))
+    for extra in (metadata, rule_set):
+        if extra:
+            hashed.update(encode(extra))
+    return hashed.digest()
+
+
+def stored_digest(fields: Mapping[str, Any]) -> bytes:
+    """Return the hash that a schema's record contains, or no bytes if it has no valid one."""
+    try:
+        digest = base64.b64decode(fields.get("md5") or "", validate=True)
+    except (TypeError, ValueError):
+        return b""
+    return digest if len(digest) == DIGEST_BYTES else b""

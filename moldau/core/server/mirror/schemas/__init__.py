@@ -1,0 +1,1 @@
+"""Gives a tenant only its own part of the schemas at a mirror's source."""

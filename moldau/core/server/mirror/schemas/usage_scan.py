@@ -1,0 +1,70 @@
+"""Reads a tenant's topics at the source, to find the schemas that their records use."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Container, Iterator
+
+from moldau.core.base.clock import Clock
+from moldau.core.protocol.batch import Record, RecordBatch
+from moldau.core.replication.fetcher.replica_fetcher import EARLIEST, LATEST
+from moldau.core.replication.throttle import ReplicationThrottle
+from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
+from moldau.core.server.mirror.schemas.source_reader import SourcePartition, SourceReader
+from moldau.core.server.mirror.sync_job import Steps
+
+STEP_MS = 400  # a scan pauses after this time, so that long topics do not delay new schemas
+_HEADERS = ("__key_schema_id", "__value_schema_id")
+_LONG_BYTES = 8
+
+
+def schema_ids(record: Record) -> Iterator[int | str]:
+    """Yield the ids and GUIDs that a record has in Confluent's wire format.
+
+    Keys and values of eight bytes are skipped, because a serialized long looks like the id of somebody's schema.
+    """
+    prefixes = [data for data in (record.key, record.value) if data and len(data) != _LONG_BYTES]
+    prefixes += [data for name, data in record.headers if data and name in _HEADERS]
+    for data in prefixes:
+        if data[0] == 0 and len(data) >= 5:
+            yield int.from_bytes(data[1:5], "big")
+        elif data[0] == 1 and len(data) >= 17:
+            yield str(uuid.UUID(bytes=data[1:17]))
+
+
+class UsageScan:
+    """Collects schema ids in rounds. A round ends at the offsets that the topics had when it began."""
+
+    def __init__(self, checkpoint: SelectionCheckpoint, clock: Clock, throttle: ReplicationThrottle) -> None:
+        self.used_ids = set(checkpoint.used_ids)
+        self.positions = {SourcePartition(topic, index): offset for topic, index, offset in checkpoint.positions}
+        self._clock = clock
+        self._throttle = throttle
+        self._ends: dict[SourcePartition, int] = {}
+        self._check: str | None = None  # the mirror's `check` setting when the current round began
+
+    def prepare(self, reader: SourceReader, check: str) -> Steps[None]:
+        """Begin a round, unless one is under way for these partitions and this value of the `check` setting."""
+        if check != self._check or self._ends.keys() != reader.leaders.keys():
+            self._ends = yield from reader.offsets(LATEST)
+            self._check = check
+            # A position after the end belongs to a topic that has been recreated.
+            self.positions = {key: at for key, at in self.positions.items() if at <= self._ends.get(key, 0)}
+        starts = yield from reader.offsets(EARLIEST)
+        self.positions = {key: max(start, self.positions.get(key, 0)) for key, start in starts.items()}
+
+    def advance(self, reader: SourceReader, known: Container[int | str]) -> Steps[bool]:
+        """Look for the known ids for a short time, and return whether the round has ended."""
+        now_ms = self._clock.monotonic_ms
+
+        def take(batch: RecordBatch) -> None:
+            self._throttle.record(batch.size, now_ms())
+            if not batch.is_control:
+                self.used_ids.update(id for record in batch.records() for id in schema_ids(record) if id in known)
+
+        deadline_ms = now_ms() + STEP_MS
+        while now_ms() < deadline_ms and not self._throttle.exceeded(now_ms()):
+            if (yield from reader.read(self.positions, self._ends, take)):
+                self._check = None
+                return True
+        return False

@@ -1,0 +1,127 @@
+"""A tenant gets the schemas of its mirrored topics, and those that its records use."""
+
+import random
+import uuid
+
+import pytest
+
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
+from moldau.core.protocol.mirrors import MirrorConfig
+from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, encode
+from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
+from moldau.core.server.mirror.schemas.schema_log import SchemaLog
+from moldau.core.server.mirror.schemas.selection import SchemaSelection
+from moldau.core.server.mirror.schemas.usage_scan import schema_ids
+from moldau.registry.store.state import RegistryState
+from moldau.serialization.wire_format import VALUE_HEADER, prefix
+from tests.support.mirrors import schema_record
+
+MIRROR = MirrorConfig(tenant="red", topics="red.*", excluded_topics="red-secret")
+
+
+def replayed(records, **options):
+    log = SchemaLog()
+    rows = [Record(offset, 0, *record) for offset, record in enumerate(records)]
+    log.replay(RecordBatch(build_batch(rows, **options)))
+    return log
+
+
+def config(scope, **fields):
+    return SchemasKey(KeyType.CONFIG, scope).encode(), encode(fields)
+
+
+def reference(subject):
+    return [{"name": subject, "subject": subject, "version": 1}]
+
+
+SOURCE = replayed(
+    [
+        schema_record("currency", 1),
+        schema_record("money", 2, references=reference("currency")),
+        schema_record("money", 3, version=2),
+        schema_record("red-value", 4, references=reference("money")),
+        schema_record("red-secret-value", 5),
+        schema_record("blue-value", 6),
+        schema_record("com.Order", 7),
+        schema_record("blue-com.Order", 7),
+        schema_record(":.blue:com.Other", 7),
+        schema_record("com.Order", 8, version=2),
+        schema_record("alias-target-key", 9),
+        schema_record("red-com.Refund", 10),
+        schema_record(":.__tenant.blue.id:red-value", 11),
+        config("red-key", alias="alias-target-key"),
+        config("blue-key", alias="red-value"),
+        *(config(scope, compatibilityLevel="FULL") for scope in (None, "red-value", "blue-value", ":.blue:")),
+    ]
+).entries
+SELECTED = {("currency", 1), ("money", 1), ("red-value", 1), ("alias-target-key", 1), ("red-com.Refund", 1)}
+
+
+def select(used_ids=(), held=None, source=SOURCE):
+    return SchemaSelection((MIRROR,), frozenset({"red"}), frozenset(used_ids)).apply(source, held or {})
+
+
+def versions(entries):
+    return {(key.name, key.version) for key in entries if key.version}
+
+
+def test_references_alias_targets_and_own_settings_come_with_a_subject():
+    assert versions(select()) == SELECTED
+    assert {key.name for key in select() if not key.version} == {None, "red-key", "red-value"}
+
+
+def test_an_id_adds_one_subject_that_is_named_after_a_record():
+    assert versions(select({7, 11})) == SELECTED | {("com.Order", 1), ("com.Order", 2)}
+
+
+def test_an_id_keeps_the_schema_of_another_topic_but_does_not_add_it():
+    assert versions(select({6})) == SELECTED
+    assert versions(select({6}, held=SOURCE)) == SELECTED | {("blue-value", 1)}
+
+
+def test_a_schema_that_the_source_has_deleted_stays_as_soft_deleted():
+    kept = select(held=SOURCE, source={})
+    assert kept[SchemasKey(KeyType.SCHEMA, "red-value", 1)].fields["deleted"]
+    assert select(held=kept, source={}) == kept
+
+
+def test_ids_are_read_from_prefixes_and_headers_but_not_from_longs():
+    guid = uuid.UUID(int=5)
+    record = Record(0, 0, (7 << 24).to_bytes(8), prefix(3) + b"x", ((VALUE_HEADER, b"\1" + guid.bytes),))
+    assert list(schema_ids(record)) == [3, str(guid)]
+
+
+@pytest.mark.parametrize("commit", [False, True])
+def test_only_committed_schemas_count(commit):
+    log = replayed([schema_record("a", 1)], producer=ProducerSequence(7, 0, 0), transactional=True)
+    assert not log.entries
+    log.replay(RecordBatch(build_marker((7, 0), 0, 0, commit=commit)))
+    assert bool(log.entries) == commit
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_entries_equal_the_state_of_a_registry(seed):
+    choose = random.Random(seed).choice
+    records = []
+    for schema_id in range(1, 40):
+        subject = choose(["a", "b", ":.c:a"])
+        record = schema_record(subject, schema_id, choose([1, 2, 3]), references=reference("x"))
+        deletion = SchemasKey(KeyType.DELETE_SUBJECT, subject).encode(), encode({"version": 2})
+        clearing = SchemasKey(KeyType.CLEAR_SUBJECT, choose([subject, ":.c:", None])).encode(), b"{}"
+        records.append(choose([record, record, (record.key, None), deletion, clearing, config(subject, n=schema_id)]))
+    state = RegistryState()
+    for record in records:
+        state.replay(*record)
+    entries = replayed(records).entries
+    assert {key: entry.fields for key, entry in entries.items()} == state.contents()
+    for version in state.versions("a", deleted=True):
+        assert entries[SchemasKey(KeyType.SCHEMA, *version.place)].identifiers == {version.id, version.guid}
+
+
+def test_the_stored_checkpoint_is_read_only_by_its_own_mirror():
+    key = b'{"keytype":"NOOP","subject":"moldau.mirror","magic":0}'
+    value = b'{"created_ms":5,"source_offset":9,"start_offset":4,"used_ids":[7,"g"],"positions":[["orders",0,120]]}'
+    log = replayed([(key, value)])
+    assert SelectionCheckpoint.of(log, 5) == SelectionCheckpoint(5, 9, 4, (7, "g"), (("orders", 0, 120),))
+    assert SelectionCheckpoint.of(log, 6) == SelectionCheckpoint(6, source_offset=1)
