@@ -111,7 +111,7 @@ class Follower(LocalReplica):
             replica_directory_id=self.directory_id,
         )
 
-    def note_error(self, why: str) -> None:
+    def note_error(self, why: str, code: str = "") -> None:
         """Ignore a failed fetch. The leader notices a lagging follower, and removes it from the ISR."""
 
     # -- applying responses

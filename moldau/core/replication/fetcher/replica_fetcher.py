@@ -32,6 +32,7 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from moldau.core.protocol.mirror_problems import code_of_error
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.fetcher.fetch_session_client import FetchSessionClient, Key
 from moldau.core.replication.throttle import ReplicationThrottle
@@ -112,8 +113,8 @@ class FetchTarget(Protocol):
     def out_of_range(self, leader_start: int, leader_end: int) -> bool:
         """Handle a fetch offset outside the leader's log. Return whether to fetch again at once."""
 
-    def note_error(self, why: str) -> None:
-        """Take note of a failed fetch, which will be retried."""
+    def note_error(self, why: str, code: str = "") -> None:
+        """Take note of a failed fetch, which will be retried. `code` is the ProblemCode that a mirror reports."""
 
 
 T = TypeVar("T", bound=FetchTarget)
@@ -330,7 +331,7 @@ class ReplicaFetcher(Generic[T]):
                 self._schedule_fetch(key, follower)
                 return
             code, why = refusal.code, refusal.message or refusal.code.name
-        follower.note_error(why)
+        follower.note_error(why, code_of_error(code))
         if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
             log.warning("%s-%d cannot be copied from %s: %s", follower.topic, follower.index, self.peer, why)
         self._delay(key, follower)

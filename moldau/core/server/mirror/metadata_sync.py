@@ -26,6 +26,7 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResult,
 )
 from moldau.core.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
+from moldau.core.protocol.mirror_problems import code_of_error
 from moldau.core.protocol.mirrors import (
     MIRROR_RESOURCE,
     MIRRORING,
@@ -200,8 +201,9 @@ class MetadataSync:
     ) -> MirrorProblem | None:
         """Create or update the copy of one topic. Return the problem that prevents it, if any."""
         if (configs.error_code and not are_hidden(configs)) or not topic.partitions:
-            why = error_name(configs.error_code or topic.error_code)
-            return MirrorProblem(f"the source does not describe the settings of topic {topic.name}: {why}")
+            error = configs.error_code or topic.error_code
+            text = f"the source does not describe the settings of topic {topic.name}: {error_name(error)}"
+            return MirrorProblem(text, code=code_of_error(error))
         copy_name = name_prefix(config) + configs.resource_name
         copy_id = topic.topic_id
         if holds_selection(config, copy_name):
