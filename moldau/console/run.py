@@ -14,6 +14,7 @@ from moldau.console.auth.single_sign_on import CALLBACK_PATH
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.base.memory import share_heap_between_threads
 from moldau.worker.rest_server import listen
 
 KEEP_ALIVE_S = 75  # must exceed a proxy's keep-alive, or the proxy could reuse a connection that is closing
@@ -32,6 +33,7 @@ def run(
     ready: Callable[[], None] = lambda: None,
 ) -> None:
     """Serve the console until SIGTERM or Ctrl-C. Raise ConfigError if the address cannot be bound."""
+    share_heap_between_threads()
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]
     if options.provider:
         try:

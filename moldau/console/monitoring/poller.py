@@ -6,22 +6,30 @@ Access tokens are refreshed in a second thread, so that slow polls do not delay 
 from __future__ import annotations
 
 import logging
+from itertools import count
 from threading import Event
 
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
 from moldau.console.monitoring.pipeline import login_pipeline
 from moldau.console.site import Site
+from moldau.core.base.memory import release_unused_memory
 
 EVERY_S = 10.0
+POLLS_PER_CLEANUP = 3
 RENEW_EVERY_S = 1.0
 log = logging.getLogger("moldau.console")
 
 
 def poll_until(stopped: Event, site: Site) -> None:
     """Poll the cluster of each active login, and close expired sessions, until `stopped` is set."""
+    polls = count(1)
     while not stopped.wait(EVERY_S):
         site.sessions.expire_idle()
         _poll_logins(stopped, site)
+        # Ended logins and rendered templates are reference cycles that hold passwords and snapshots of the cluster.
+        # Python starts a full collection only after many allocations, which takes a quiet console a long time.
+        if next(polls) % POLLS_PER_CLEANUP == 0:
+            release_unused_memory()
 
 
 def renew_until(stopped: Event, site: Site) -> None:

@@ -13,9 +13,10 @@ from typing import Any
 # High thresholds make them rare. This is safe because processing records creates no reference cycles.
 GC_THRESHOLDS = (50_000, 20, 100)
 
-# The ids of two `mallopt` parameters, from glibc's malloc.h.
+# The ids of `mallopt` parameters, from glibc's malloc.h.
 M_TRIM_THRESHOLD = -1
 M_MMAP_THRESHOLD = -3
+M_ARENA_MAX = -8
 KEPT_FREE_BYTES = 48 << 20
 MAPPED_FROM_BYTES = 8 << 20
 
@@ -30,6 +31,23 @@ def keep_freed_memory(libc: Any = None) -> bool:
     if not hasattr(libc, "mallopt"):
         return False
     return bool(libc.mallopt(M_TRIM_THRESHOLD, KEPT_FREE_BYTES) and libc.mallopt(M_MMAP_THRESHOLD, MAPPED_FROM_BYTES))
+
+
+def share_heap_between_threads() -> None:
+    """Make glibc use one heap for all threads. Call this before any thread starts.
+
+    By default there are up to eight heaps per core, and each keeps megabytes after one large allocation. Threads that
+    mostly hold the GIL gain no speed from separate heaps.
+    """
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(M_ARENA_MAX, 1)
+
+
+def release_unused_memory() -> None:
+    """Collect all reference cycles, and make glibc return its free memory to the system."""
+    gc.collect()
+    if trim := getattr(ctypes.pythonapi, "malloc_trim", None):
+        trim(ctypes.c_size_t(0))
 
 
 def reduce_gc_frequency() -> None:

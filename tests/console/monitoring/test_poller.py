@@ -42,11 +42,13 @@ def test_the_poller_does_not_keep_a_password_after_the_logout():
     site = Site([target], ConsoleOptions())
     session = site.sessions.begin()
     login = weakref.ref(site.sessions.log_in(session, target, target.connection, "ann"))
+    login().store["pipeline"] = SimpleNamespace(login=login())
+    gc.collect()  # the login is now old, like one that has been in use for a while
 
     def waits():
         yield False
         site.sessions.log_out(session, target)
-        gc.collect()
+        yield from [False] * poller.POLLS_PER_CLEANUP
         assert login() is None
         yield True
 
