@@ -40,14 +40,22 @@ pytestmark = [
 ]
 
 
-def minimum_versions() -> list[str]:
-    """Each requirement, pinned to its lower bound."""
-    extras = [each for requirements in PROJECT["optional-dependencies"].values() for each in requirements]
+def minimum_versions(names: set[str]) -> list[str]:
+    """Return the base requirements and those of the named extras, pinned to their lower bounds."""
+    extras = [requirement for name in names for requirement in PROJECT["optional-dependencies"][name]]
     return sorted({each.replace(">=", "==") for each in PROJECT["dependencies"] + extras if "moldau[" not in each})
 
 
-def test_each_layer_works_with_the_minimum_versions(tmp_path: Path) -> None:
-    pinned = minimum_versions()
+@pytest.mark.parametrize(
+    ("extras", "jobs"),
+    [
+        pytest.param(PROJECT["optional-dependencies"].keys() - {"sso"}, MAIN_JOBS, id="main"),
+        # Authlib needs a newer version of cryptography than the other extras do.
+        pytest.param({"sso"}, ["tests/client/oidc"], id="sso"),
+    ],
+)
+def test_each_layer_works_with_the_minimum_versions(tmp_path: Path, extras: set[str], jobs: list[str]) -> None:
+    pinned = minimum_versions(extras)
     install = [sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", str(tmp_path), *pinned]
     done = subprocess.run(install, capture_output=True, text=True)
     if done.returncode != 0 and "(from versions: none)" in done.stderr:
@@ -64,6 +72,6 @@ def test_each_layer_works_with_the_minimum_versions(tmp_path: Path) -> None:
 
     # Old packages warn of what is deprecated in newer ones that they depend on.
     options = ["-q", "-W", "default", "-p", "no:cacheprovider", "--basetemp", str(tmp_path / "runs")]
-    command = [sys.executable, "-m", "pytest", *options, *MAIN_JOBS]
+    command = [sys.executable, "-m", "pytest", *options, *jobs]
     done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, env=environment)
     assert done.returncode == 0, done.stdout[-6000:]

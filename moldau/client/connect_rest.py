@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -124,12 +125,14 @@ class WorkerClient:
         self.url, self.port, self._path = base.url, base.port, base.path
         tls = trusting(**cluster_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
-        self._authorization = lambda: authorization_header(base, **credentials(url, settings))
-        self._authorization()  # report an unusable login at once
+        self._base = base
+        self._credentials = partial(credentials, url, settings)
+        self._headers()  # report an unusable login at once
 
     def _headers(self) -> dict[str, str]:
         """Return the headers for one request. They change when an access token is refreshed."""
-        return {"Accept": "application/json", "User-Agent": "moldau", **self._authorization()}
+        authorization = authorization_header(self._base, **self._credentials())
+        return {"Accept": "application/json", "User-Agent": "moldau", **authorization}
 
 
 class ConnectClient(WorkerClient):

@@ -61,6 +61,7 @@ def test_programs_and_projections_may_have_names(started: list[tuple[Any, ...]])
         ["--url", "example.com"],
         ["--listen", "a b:c"],
         ["--idle", "0"],
+        ["--oidc-client-id", "moldau"],
     ],
 )
 def test_invalid_options_do_not_start_the_console(started: list[tuple[Any, ...]], wrong: list[str]) -> None:

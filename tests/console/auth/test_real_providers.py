@@ -24,6 +24,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.external
 
+KEYCLOAK = pytest.param(Keycloak, marks=[pytest.mark.prove, pytest.mark.timeout(900)])
 JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_operator="secret";'
 OPERATOR = "-Xsecurity.protocol=sasl_plaintext -Xsasl.mechanism=PLAIN -Xsasl.username=operator -Xsasl.password=secret"
 
@@ -41,7 +42,7 @@ class Company(NamedTuple):
         assert code == 0, err
 
 
-@pytest.fixture(scope="module", params=[NodeProvider, pytest.param(Keycloak, marks=pytest.mark.prove)])
+@pytest.fixture(scope="module", params=[NodeProvider, KEYCLOAK])
 def company(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("company")
     provider = request.param()
