@@ -246,6 +246,7 @@ def _health(connection: Connection) -> dict[str, Any]:
         "leaderless": list(partitions.names(Fault.LEADERLESS)),
         "under_replicated": list(partitions.names(Fault.LAST_REPLICA, Fault.UNDER_REPLICATED)),
         "silent_controllers": silent,
+        "controllers_checked": quorum is not None,
         "damaged": [asdict(replica) for replica in damaged],
         "no_eligible_leader": [{"topic": topic, "partition": index} for topic, index in partitions.not_eligible],
         "remote_storage": [asdict(problem) for problem in remote],
@@ -281,6 +282,9 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
         f"{'healthy' if item['healthy'] else 'NOT healthy'}  brokers {item['brokers']}  "
         f"controller {_controller_label(item['controller'])}  partitions {item['partitions']}"
     )
+    if not item["controllers_checked"]:
+        yield "  warning: the controllers were not checked, and partitions only in the topics that you may describe"
+        yield "    -> a complete check needs describe on the cluster and on all topics"
     if item["controller"] < 0:
         yield "  no active controller: more than half of the controllers must be running"
     for name in item["leaderless"]:

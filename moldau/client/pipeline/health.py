@@ -162,7 +162,9 @@ class HealthTracker:
             return history.rejection[0], HealthCode.SETBACKS
         if node.state is NodeState.STARTING and not history.has_run:
             return None  # errors are normal at the first start, while input topics are still being created
-        if node.is_waiting or any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
+        if node.is_waiting:
+            return "it waits or retries", HealthCode.ERRORS
+        if any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
             return "it reports errors", HealthCode.ERRORS
         return None
 

@@ -72,7 +72,9 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
     A source connector has no lag, so only its tasks know whether input is waiting.
     """
     inputs = [
-        WaitingInput(f"task {number}", f"task {number} makes no progress", work=task.stalled_since_ms)
+        WaitingInput(
+            f"task {number}", f"task {number} makes no progress, or is in a very slow call", work=task.stalled_since_ms
+        )
         for number, task in enumerate(activity.tasks)
         if task.stalled_since_ms is not None
     ]
