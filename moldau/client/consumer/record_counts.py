@@ -280,7 +280,7 @@ def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], l
 
 
 def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:
-    """Add fetched data to a scan. Return False if the data is corrupt."""
+    """Add fetched data to a scan. Return False if the data is corrupt, or if needed records were blanked."""
     try:
         scan.take(data, end)
     except CorruptData:
@@ -295,5 +295,10 @@ def _request(offsets: Mapping[PartitionKey, int], max_bytes: int, partition_byte
         asked = FetchPartition(partition, -1, offset, partition_max_bytes=partition_bytes)
         topics.setdefault(topic, FetchTopic(topic, partitions=[])).partitions.append(asked)
     return FetchRequest(
-        max_wait_ms=0, min_bytes=0, max_bytes=max_bytes, isolation_level=_READ_COMMITTED, topics=list(topics.values())
+        max_wait_ms=0,
+        min_bytes=0,
+        max_bytes=max_bytes,
+        isolation_level=_READ_COMMITTED,
+        topics=list(topics.values()),
+        counts_only=True,
     )

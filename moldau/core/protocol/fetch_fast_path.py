@@ -147,6 +147,7 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
                 and not request.rack_id
                 and request.cluster_id is None
                 and request.stream_queries is None
+                and not request.counts_only
                 and asked.replica_directory_id == DEFAULT_PARTITION.replica_directory_id
                 and asked.high_watermark == DEFAULT_PARTITION.high_watermark
             ):

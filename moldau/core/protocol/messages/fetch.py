@@ -22,6 +22,7 @@ from moldau.core.protocol.schema import (
 )
 
 STREAMS_TAG = EXTENSION_TAGS_FROM
+COUNTS_TAG = EXTENSION_TAGS_FROM + 1
 
 
 @struct(frozen=True)
@@ -92,6 +93,7 @@ class FetchRequest:
     stream_queries: list[StreamQueryData] | None = array(
         StreamQueryData, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )
+    counts_only: bool = boolean("12+", tag=COUNTS_TAG, ignorable=True)  # whether the broker may blank the records
 
 
 @struct(frozen=True)

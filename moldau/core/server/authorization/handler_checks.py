@@ -24,10 +24,13 @@ def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
     return lambda name: ask.topic(AclOperation.DESCRIBE, name)
 
 
-def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
+def may_read(
+    ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False, is_audited: bool = True
+) -> bool:
     """Return whether the client may read a topic, given by name or id. An unknown id is allowed.
 
-    A follower needs CLUSTER_ACTION, which covers all topics. Any other permitted read is reported to the audit log.
+    A follower needs CLUSTER_ACTION, which covers all topics. Any other permitted read is reported to the audit log,
+    unless `is_audited` is false because the client gets no records.
     """
     if follower:
         return AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION)
@@ -37,7 +40,7 @@ def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool
             return True
         topic = image.name
     allowed = AccessCheck(ctx).topic(AclOperation.READ, topic)
-    if ctx.services.audit_access is not None and allowed:
+    if ctx.services.audit_access is not None and allowed and is_audited:
         ctx.services.audit_access(ctx, "read", topic)
     return allowed
 

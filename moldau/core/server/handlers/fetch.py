@@ -11,7 +11,8 @@ Session epoch 0 opens a session, later epochs name only what changed, and epoch 
 A follower reads up to the log end offset, and its fetch offset reports its progress. A consumer that names its rack may
 be redirected to another replica (KIP-392). The consumer can then read up to that replica's high watermark.
 
-A request with the tagged field `stream_queries` reads individual event streams: see `stream_fetch`.
+A request with the tagged field `stream_queries` reads individual event streams: see `stream_fetch`. For
+`counts_only`, see `counting_fetch`.
 
 Deviations: see docs/internals/deviations.md.
 """
@@ -28,6 +29,7 @@ from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchReq
 from moldau.core.replication.fetch_sessions import FINAL_EPOCH, FULL_EPOCH, NO_SESSION
 from moldau.core.server.dispatch.api_registry import decodes_with, handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.counting_fetch import fetch_for_counting
 from moldau.core.server.handlers.common.fetch_reader import (
     READ_COMMITTED,
     TOPIC_IDS_SINCE,
@@ -58,6 +60,9 @@ def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, ver
     epoch = request.session_epoch
     if request.isolation_level not in ISOLATION_LEVELS:
         return _unknown_isolation_level(request, version)
+    if request.counts_only and ctx.services.audit_access is not None:
+        deduplicate_partitions(request)
+        return fetch_for_counting(ctx, request, version)
     if epoch != FINAL_EPOCH or request.session_id != NO_SESSION:
         answer = fetch_in_session(ctx, request, version)
         if answer is not None:

@@ -9,7 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from moldau.cli.main import run
-from moldau.core.base.errors import ErrorCode
+from moldau.client.consumer import record_counts
+from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, StreamQueryData
 from moldau.core.server.audit.access_events import interval_at
 from moldau.security.acl import AclOperation
@@ -150,3 +152,20 @@ def test_the_commands_name_the_reader(audited, red, capsys):
 def test_no_interval_spans_midnight():
     assert interval_at(DAY_MS - 1, 7 * HOUR_MS) == range(21 * HOUR_MS, DAY_MS)
     assert interval_at(DAY_MS, 7 * HOUR_MS) == range(DAY_MS, DAY_MS + 7 * HOUR_MS)
+
+
+def test_counting_is_not_a_read_and_shows_no_record(audited, red):
+    topic = new_topic(red, 1)
+    for _ in range(2):
+        produce(red, topic, BATCH)
+    request = record_counts._request({(topic.name, 0): 0}, 1 << 20, 1 << 20)
+    (result,) = red.call(request, FetchResponse, 12).responses[0].partitions
+    scan = record_counts.RangeScan((topic.name, 0), 0, 0)
+    scan.take(result, 2)
+    assert scan.count(2) == (2, True)
+    assert b"tea" not in bytes(result.records)
+    with pytest.raises(CorruptData):
+        list(RecordBatch(result.records).records())
+    assert audited.users("read", f"red.{topic.name}") == []
+    fetch_one(red, topic)
+    assert audited.users("read", f"red.{topic.name}") == [RED]
