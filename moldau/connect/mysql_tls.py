@@ -34,7 +34,7 @@ def connect_with_versions(versions: Sequence[TLSVersion], **arguments: Any) -> p
     """
     import pymysql  # imported here, so that settings can be validated without the driver
 
-    from moldau.connect.liveness.mysql import WatchedConnection
+    from moldau.worker.liveness.mysql import WatchedConnection
 
     # Passing our own SSL context would make TLS mandatory, so change the context that the driver creates.
     connection: pymysql.Connection[Any] = WatchedConnection(defer_connect=True, **arguments)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
-from moldau.connect.liveness.tcp import keep_alive
+from moldau.worker.liveness.tcp import keep_alive
 
 T = TypeVar("T")
 

@@ -10,7 +10,6 @@ from functools import partial
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
 from moldau.connect.connector import SourceConnector, stop_unstarted
-from moldau.connect.liveness import silence_watch
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
@@ -18,6 +17,7 @@ from moldau.connect.runtime.source.quoted_lines import warn_of_quoted_lines
 from moldau.connect.runtime.tasks import WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.backoff import Backoff
+from moldau.worker.liveness import silence_watch
 from moldau.worker.tracing import tracer_from_environment
 
 logger = logging.getLogger("moldau.connect")

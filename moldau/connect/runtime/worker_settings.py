@@ -14,7 +14,6 @@ from typing import Any
 from moldau.client.connector_secrets import secret_values
 from moldau.connect import converters
 from moldau.connect.converters import Converter
-from moldau.connect.liveness.silence_watch import DEFAULT_TIMEOUT_MS
 from moldau.connect.runtime.plugins import find
 from moldau.connect.settings import (
     BadSettings,
@@ -32,6 +31,7 @@ from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.java_regex import compile_java
 from moldau.security.redaction import Redactor
 from moldau.worker.listener import ListenerSecurity
+from moldau.worker.liveness.silence_watch import DEFAULT_TIMEOUT_MS
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
 # These settings are ignored. They concern the JVM, Kafka Connect's rebalance protocol, or its requests between workers.

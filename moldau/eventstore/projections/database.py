@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import Connection, Engine, create_engine, make_url
+from sqlalchemy import Connection, Engine, create_engine, event, make_url
 from sqlalchemy.exc import ArgumentError, DBAPIError
 
 from moldau.eventstore.errors import StoreError
@@ -97,7 +97,7 @@ def run_sql(connection: Connection, statement: str) -> None:
 def _create_engine(url: Any) -> Engine:
     try:
         if not make_url(url).get_dialect().is_async:
-            return create_engine(url)
+            return _watched(create_engine(url))
         from sqlalchemy.ext.asyncio import create_async_engine
 
         return create_async_engine(url).sync_engine
@@ -108,6 +108,15 @@ def _create_engine(url: Any) -> Engine:
             f"the database driver is not installed (no module named {error.name or 'greenlet'}): install the package "
             "that SQLAlchemy's documentation names for this database, or choose an installed driver in the URL"
         ) from None
+
+
+def _watched(engine: Engine) -> Engine:
+    """Make an engine with psycopg end the connections that fall silent, and return the engine."""
+    if engine.dialect.driver == "psycopg":
+        from moldau.worker.liveness.postgresql import connect_watched
+
+        event.listen(engine, "do_connect", lambda _dialect, _record, _, arguments: connect_watched(**arguments))
+    return engine
 
 
 def _sqlstate(error: object) -> str | None:

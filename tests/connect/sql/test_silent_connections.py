@@ -1,4 +1,4 @@
-"""The SQL connectors tell a connection that has fallen silent from a slow statement."""
+"""The SQL connectors and projections tell a connection that has fallen silent from a slow statement."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -10,9 +10,11 @@ import pytest
 import sqlalchemy as sa
 from pymysql.cursors import SSCursor
 
-from moldau.connect.liveness import silence_watch
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.drivers import connect
+from moldau.eventstore.projections.database import Database as ProjectionDatabase
+from moldau.eventstore.projections.database import DatabaseUnavailable
+from moldau.worker.liveness import silence_watch
 from tests.support.faults.silent_proxy import SilentProxy
 from tests.support.waiting import TIMEOUT_S
 
@@ -32,6 +34,24 @@ def test_a_slow_statement_finishes_and_a_lost_one_fails(target, sleep, monkeypat
         assert isinstance(lost.exception(TIMEOUT_S), database.driver_error)
         with suppress(sa.exc.DBAPIError):
             database.close()
+
+
+def test_a_projection_replaces_a_silent_connection(postgresql, monkeypatch):
+    monkeypatch.setattr(silence_watch, "_CHECK_S", 0.1)
+    monkeypatch.setattr(silence_watch, "timeout_s", 0.5)
+    url = sa.make_url(postgresql.url.removeprefix("jdbc:"))
+    with ThreadPoolExecutor() as threads, closing(SilentProxy(url.port)) as proxy:
+        proxied = url.set(drivername="postgresql+psycopg", port=proxy.port).render_as_string(hide_password=False)
+        with closing(ProjectionDatabase(proxied)) as database:
+
+            def query():
+                with database.transaction() as connection:
+                    return connection.exec_driver_sql("SELECT 1").scalar()
+
+            assert query() == 1
+            proxy.silence()
+            assert isinstance(threads.submit(query).exception(TIMEOUT_S), DatabaseUnavailable)
+            assert query() == 1
 
 
 def test_a_streamed_result_may_pause_but_not_fall_silent(mariadb, monkeypatch):

@@ -13,8 +13,8 @@ from psycopg import sql
 
 from moldau.connect.cdc.postgresql import advice
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
-from moldau.connect.liveness.postgresql import connect_watched
 from moldau.core.base.errors import ConfigError
+from moldau.worker.liveness.postgresql import connect_watched
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 RawRow = list[Any]  # for each column: its text as bytes, None for NULL, or pgoutput.UNCHANGED

@@ -13,8 +13,8 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.pgoutput import batch_end, format_lsn, status_update
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.connector import StoredStop
-from moldau.connect.liveness.postgresql import wait_readable
 from moldau.core.base.errors import ConfigError
+from moldau.worker.liveness.postgresql import wait_readable
 
 BATCH_BYTES = 1 << 20  # a batch ends once it has received this many bytes
 MESSAGES_SINCE = 140000  # the first version whose pgoutput sends logical messages

@@ -32,8 +32,8 @@ from moldau.connect.cdc.postgresql.replication import read_copy_data, require_co
 from moldau.connect.cdc.postgresql.row_order import RowOrder, relation_sql, where
 from moldau.connect.cdc.postgresql.source_info import Provenance, source_info
 from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
-from moldau.connect.liveness.postgresql import wait_readable
 from moldau.connect.records import SourceRecord
+from moldau.worker.liveness.postgresql import wait_readable
 
 logger = logging.getLogger("moldau.connect")
 

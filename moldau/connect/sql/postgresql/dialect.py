@@ -27,7 +27,6 @@ from psycopg.pq import Format
 from sqlalchemy.dialects.postgresql import DOMAIN, INTERVAL, JSONB
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.liveness.postgresql import connect_watched
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import PostgreSQLAddress
 from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
@@ -40,6 +39,7 @@ from moldau.connect.sql.precision import changed_value, second_digits
 from moldau.connect.sql.sink.statement_groups import without_repeats
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.worker.liveness.postgresql import connect_watched
 
 logger = logging.getLogger("moldau.connect")
 

@@ -14,9 +14,9 @@ import psycopg
 import pytest
 
 from moldau.connect.cdc.postgresql.source import PostgresSource
-from moldau.connect.liveness import silence_watch
 from moldau.connect.verify.postgresql import PostgresSourceDatabase
 from moldau.core.base.errors import ConfigError
+from moldau.worker.liveness import silence_watch
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.record_copy import comparable, copied_rows
 from tests.support.brokers.ports import free_port

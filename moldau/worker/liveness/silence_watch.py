@@ -14,16 +14,16 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import Protocol
 
-from moldau.connect.liveness import tcp
+from moldau.worker.liveness import tcp
 
-logger = logging.getLogger("moldau.connect")
+logger = logging.getLogger("moldau.worker")
 
 DEFAULT_TIMEOUT_MS = 15_000
 UNKNOWN_S = 600.0  # how long a silence may last while the server cannot be asked
 PROBE_TIMEOUT_S = 10
 _CHECK_S = 1.0
 
-timeout_s = DEFAULT_TIMEOUT_MS / 1000  # The worker sets it for all connectors of its process.
+timeout_s = DEFAULT_TIMEOUT_MS / 1000  # A Connect worker sets it for its whole process.
 
 
 class SessionState(Enum):

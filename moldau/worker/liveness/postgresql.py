@@ -12,8 +12,8 @@ from typing import Any, cast
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from moldau.connect.liveness import tcp
-from moldau.connect.liveness.silence_watch import PROBE_TIMEOUT_S, SessionState, watch
+from moldau.worker.liveness import tcp
+from moldau.worker.liveness.silence_watch import PROBE_TIMEOUT_S, SessionState, watch
 
 _KEEPALIVE = {
     "keepalives_idle": tcp.KEEPALIVE_IDLE_S,

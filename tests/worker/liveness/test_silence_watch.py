@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from moldau.connect.liveness import tcp
-from moldau.connect.liveness.silence_watch import SessionState, SilenceJudge
+from moldau.worker.liveness import tcp
+from moldau.worker.liveness.silence_watch import SessionState, SilenceJudge
 
 WORKING, LOST, UNKNOWN = SessionState
 

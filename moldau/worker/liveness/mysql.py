@@ -13,8 +13,8 @@ from typing import Any
 import pymysql
 from pymysql.cursors import SSCursor
 
-from moldau.connect.liveness import tcp
-from moldau.connect.liveness.silence_watch import PROBE_TIMEOUT_S, SessionState, watch
+from moldau.worker.liveness import tcp
+from moldau.worker.liveness.silence_watch import PROBE_TIMEOUT_S, SessionState, watch
 
 _PROBE = dict.fromkeys(("connect_timeout", "read_timeout", "write_timeout"), PROBE_TIMEOUT_S)
 _IDENTITY = "SELECT CONNECTION_ID(), @@hostname, @@port, @@server_id"

@@ -1,1 +1,0 @@
-"""Notices connections of connectors that stay open although nothing arrives on them any more."""

@@ -1,0 +1,1 @@
+"""Notices connections of connectors and projections that stay open although nothing arrives on them any more."""
