@@ -212,14 +212,36 @@ def _error_page(site: Site, status: int, message: str, **more: Any) -> Response:
 
 
 async def _show_login(site: Site, request: Request) -> Response:
+    """Show the login form, or redirect a user who is logged in already."""
+    if origin := _sign_on_origin(site, request):
+        return _forward(site, f"{origin}{site.options.root}{_request_path(request)}")
     existing = _session(site, request)
+    if existing is None and request.headers.get("sec-fetch-site") == "cross-site":
+        return HTMLResponse(site.render("again.html"))  # the browser may have withheld the cookie of a login
     session = existing or site.sessions.begin()
     try:
+        target = _target(site, request)
         then = request.query_params.get("next", "")
-        response = await run_in_threadpool(_login_page, site, _target(site, request), session, then, "", "")
+        if target.name in session.logins:
+            return RedirectResponse(_safe_redirect(site, target, then), 303)
+        response = await run_in_threadpool(_login_page, site, target, session, then, "", "")
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
     return _with_cookie(site, request, response, session, session.id if existing else "")
+
+
+def _sign_on_origin(site: Site, request: Request) -> str:
+    """Return the origin to which the browser must move before single sign-on, or "" if it may stay.
+
+    The loopback address has several names, but the provider knows only one, and each name has its own cookies. With
+    --url, the browser stays, because a proxy may have rewritten the request's host.
+    """
+    options = site.options
+    if not site.sign_on or options.public or options.login_always:
+        return ""
+    if options.host.strip("[]").lower() in ("", request.url.hostname):
+        return ""
+    return f"http://{options.host}:{request.url.port or 80}"  # a tunnel may have another port than the listener
 
 
 def _login_page(

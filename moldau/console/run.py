@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import uvicorn
 
@@ -44,7 +45,8 @@ def run(
         listening = listen(host, port)  # bind now, so that clients can connect as soon as "ready" is printed
     except OSError as error:
         raise ConfigError(f"the console cannot listen on {host}:{port}: {error.strerror or error}") from None
-    site = Site(targets, options)
+    shown = f"[{host}]" if ":" in host else host
+    site = Site(targets, replace(options, host=shown))
     config = uvicorn.Config(
         build(site, PAGES),
         log_level=logging.WARNING,
@@ -58,7 +60,6 @@ def run(
     sys.setswitchinterval(SWITCH_S)
     for remark in remarks:
         say(remark)
-    shown = f"[{host}]" if ":" in host else host
     scheme = "https" if options.secure else "http"
     address = f"{scheme}://{options.public}" if options.public else f"http://{shown}:{listening.getsockname()[1]}"
     if options.provider:

@@ -48,6 +48,7 @@ class ConsoleOptions:
 
     root: str = ""
     public: str = ""
+    host: str = ""  # the listener's host, as written in a URL
     secure: bool = False
     registry: str = ""
     connect: str = ""

@@ -33,7 +33,9 @@ def provider():
 @pytest.fixture
 def web(broker, provider, monkeypatch):
     monkeypatch.setattr("moldau.console.monitoring.poller.RENEW_EVERY_S", HOUR_S)  # only requests refresh here
-    with Web({"here": f"127.0.0.1:{broker.port}"}, ConsoleOptions(provider=provider.client())) as started:
+    with Web(
+        {"here": f"127.0.0.1:{broker.port}"}, ConsoleOptions(provider=provider.client(), host="127.0.0.1")
+    ) as started:
         yield started
 
 
@@ -70,6 +72,21 @@ def test_a_callback_works_only_in_the_browser_that_started_the_login(web, provid
     begin(web, provider)
     assert finish(web, response).status == 400
     assert provider.grants == []
+
+
+def test_a_login_moves_to_the_host_name_that_the_provider_knows(web):
+    page = Answer(web.client.get("http://localhost:8080/c/here/topics"))
+    assert link_of(page) == page.url.replace("localhost", "127.0.0.1")
+    assert "Log in with single sign-on" in web.client.get(link_of(page)).text
+
+
+def test_a_user_who_is_logged_in_skips_the_login_form(web, login):
+    assert web.get("/login?next=/c/here/topics").url == "http://127.0.0.1:8080/c/here/topics"
+    assert "alice Log out" in web.get("/login").text
+
+
+def test_a_link_from_another_site_to_the_login_form_does_not_replace_the_cookie(web):
+    assert "set-cookie" not in web.get("/login", **{"sec-fetch-site": "cross-site"}).headers
 
 
 def test_old_attempts_are_forgotten(web, provider):
