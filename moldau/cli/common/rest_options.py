@@ -5,8 +5,9 @@ from __future__ import annotations
 import functools
 import os
 import re
+import shlex
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -29,10 +30,12 @@ from moldau.cli.common.platform_defaults import (
     running_platform,
     without_login,
 )
-from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile, all_profiles
+from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 
-LOGIN_HINT = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
+_LOGIN_HINT = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
+_HINT_KEY = f"{__name__}.hint"
 
 
 class RestLogin(NamedTuple):
@@ -78,6 +81,11 @@ def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, 
     `section` is "registry" or "connect". The URL is taken from the first of these that has one: the options, the
     profile, `moldau up` in this folder, and `default_url`.
     """
+    from moldau.client.oidc.saved_login import uses_saved_login
+
+    is_implicit = login.profile is None and not _has_credentials(login)
+    if login.url and is_implicit:
+        return login.url, client_settings(_profile_naming(login.url, section), None, login.settings)
     profile = profile_for(login.url, login.profile)
     settings = client_settings(profile, login.command_config, login.settings)
     url = login.url or (profile.registry if section == "registry" else "")
@@ -93,11 +101,50 @@ def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, 
             message(
                 f"note: this command uses {default_url}, which may serve another cluster; override with --{section} URL"
             )
+        if is_implicit and uses_saved_login(settings):
+            _record_withheld_login(section)
+            return default_url, dict(login.settings)
         return default_url, settings
     url = platform.addresses[section]
     platform_use().adopt(platform, f"{section} {re.sub('//[^/]*@', '//', url)}")
     client = without_login(platform.client, settings) if is_chosen or has_own_login(settings) else platform.client
     return url, {**client, **settings}
+
+
+def login_hint() -> str:
+    """Return the hint for a request that a REST API has denied."""
+    context = click.get_current_context(silent=True)
+    return str(context.meta.get(_HINT_KEY, _LOGIN_HINT)) if context else _LOGIN_HINT
+
+
+def _has_credentials(login: RestLogin) -> bool:
+    """Return whether the user has given credentials in a file, in the URL or with -X."""
+    is_in_url = "@" in (login.url or "")
+    return bool(login.command_config) or is_in_url or any(key.startswith("sasl.") for key, _ in login.settings)
+
+
+def _profile_naming(url: str, section: str) -> Profile:
+    """Return the current profile if `url` is its registry, or else an empty profile."""
+    from moldau.client.net.http_client import parse_base_url
+
+    with suppress(ConfigError):  # a command with its own URL works even if the profiles are invalid
+        profile = active_profile(Path.cwd(), None)
+        named = profile.registry if section == "registry" else ""
+        if named and parse_base_url(named, section).url == parse_base_url(url, section).url:
+            return profile
+        if profile.command_config or profile.settings:
+            _record_withheld_login(section)
+    return Profile()
+
+
+def _record_withheld_login(section: str) -> None:
+    """Make `login_hint` explain that the current profile's login was not sent."""
+    name = shlex.quote(all_profiles(Path.cwd()).current)
+    hint = f"profile {name} does not name this server, so its login was not sent; to send it, add --profile {name}"
+    if section == "registry":
+        hint += ", or save the address with --registry URL of `moldau login` or `moldau profile create`"
+    if context := click.get_current_context(silent=True):
+        context.meta[_HINT_KEY] = hint
 
 
 def profile_for(url: str | None, name: str | None) -> Profile:

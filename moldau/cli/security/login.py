@@ -14,13 +14,15 @@ from urllib.parse import quote
 import click
 
 from moldau.cli.common import profile_files
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
 from moldau.cli.common.oidc_options import identity_provider, oidc_options, oidc_settings
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import platform_connection, platform_url
 from moldau.cli.common.profile_files import Profile, Profiles
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.net.http_client import parse_base_url
 from moldau.client.net.user_logins import LoginTarget
 from moldau.client.oidc.broker_login import accepted_connection, require_token_logins
 from moldau.client.oidc.saved_login import SUFFIX, LoginFile, SavedLogin
@@ -31,6 +33,7 @@ from moldau.core.net.access_token import ENDPOINT
 
 DEFAULT_NAME = "sso"
 _NOT_SAVED = ("sasl.password", "log_level")
+_HINT_TLS = "a TLS listener needs -X security.protocol=SASL_SSL, and a private CA also needs -X ssl.ca.location=FILE"
 
 
 @click.command()
@@ -38,8 +41,14 @@ _NOT_SAVED = ("sasl.password", "log_level")
 @click.option(
     "--save-as", metavar="NAME", help=f"The profile to save.  [default: the selected login, or {DEFAULT_NAME}]"
 )
+@click.option(
+    "--registry",
+    "registry_url",
+    metavar="URL",
+    help="The schema registry that gets your token.  [default: the profile's, or this folder's platform]",
+)
 @deferred_connection_options
-def login(connection: Connection, save_as: str | None, **flags: Any) -> None:
+def login(connection: Connection, save_as: str | None, registry_url: str | None, **flags: Any) -> None:
     """Log in at an OpenID Connect provider, by confirming a code in any browser.
 
     The login is saved as a profile, which becomes the current one. Commands then send your access token to the
@@ -50,6 +59,8 @@ def login(connection: Connection, save_as: str | None, **flags: Any) -> None:
       moldau login --issuer https://login.example.org --client-id moldau
       moldau login --profile sso
     """
+    if registry_url:
+        parse_base_url(registry_url, "--registry")
     params = click.get_current_context().params
     known = profile_files.all_profiles(Path.cwd())
     selected = params["profile"] or ("" if params["bootstrap"] else known.current)
@@ -62,12 +73,12 @@ def login(connection: Connection, save_as: str | None, **flags: Any) -> None:
         raise CliError("give --issuer and --client-id, or select an earlier login with --profile", code=Exit.USAGE)
     provider = identity_provider(settings or _login_file(selected).read().provider)
     target = LoginTarget(name, platform_connection(connection))
-    require_token_logins(target)
+    _check_listener(target)
     tokens = provider.log_in_device(lambda url, code: message(f"open {url} and confirm the code {code}"))
     accepted = accepted_connection(target, tokens.access_token)
 
     registry = known.get(selected).registry if selected else platform_url("registry") or ""
-    _save(name, accepted, registry, SavedLogin(provider.settings, tokens))
+    _save(name, accepted, registry_url or registry, SavedLogin(provider.settings, tokens))
     message(f"logged in to {accepted.bootstrap} as {tokens.name}; saved as profile {name}")
     current = os.environ.get(profile_files.VARIABLE) or profile_files.all_profiles(Path.cwd()).current
     if current != name or os.environ.get("MOLDAU_BOOTSTRAP"):
@@ -104,6 +115,16 @@ def delete_login(name: str) -> None:
         finally:
             file.path.unlink()
             _path(name, ".properties").unlink(missing_ok=True)
+
+
+def _check_listener(target: LoginTarget) -> None:
+    """Raise an error unless the cluster can be reached and accepts access tokens."""
+    try:
+        require_token_logins(target)
+    except Unreachable as error:
+        if needs_diagnosis(error):  # the general diagnosis would only complain that there is no login yet
+            raise CliError(str(error), hint=_HINT_TLS) from None
+        raise
 
 
 def _end(file: LoginFile) -> None:

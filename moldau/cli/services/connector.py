@@ -16,8 +16,8 @@ from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.rest_options import (
-    LOGIN_HINT,
     RestLogin,
+    login_hint,
     rest_options,
     rest_target,
 )
@@ -70,7 +70,7 @@ def _rejected(error: ConnectRejected) -> CliError:
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau connector list` lists the connectors")
     if error.status in _DENIED:
-        return CliError(str(error), code=Exit.DENIED, hint=LOGIN_HINT)
+        return CliError(str(error), code=Exit.DENIED, hint=login_hint())
     return CliError(str(error), code=Exit.USAGE if error.status == _INVALID else Exit.ERROR)
 
 

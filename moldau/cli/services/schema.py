@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -19,8 +19,8 @@ from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.rest_options import (
-    LOGIN_HINT,
     RestLogin,
+    login_hint,
     rest_options,
     rest_target,
 )
@@ -77,9 +77,12 @@ def client_of(login: RestLogin) -> RegistryClient:
     """Return a client for the registry that the options, the profile or this folder's platform select."""
     url, settings = rest_target(login, "registry", DEFAULT_URL)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
-    token = ""
+    token: str | Callable[[], str] = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
-        token, user, password = current_token(settings).text if supports_token_settings(settings) else "", "", ""
+        user = password = ""
+        if supports_token_settings(settings):
+            current_token(settings)  # report an unusable login at once
+            token = lambda: current_token(settings).text  # noqa: E731 - the client may outlive a token
     return RegistryClient(
         url,
         user=user,
@@ -95,7 +98,7 @@ def registry_error(error: Any) -> CliError:
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
     if error.status in _DENIED:
-        return CliError(str(error), code=Exit.DENIED, hint=LOGIN_HINT)
+        return CliError(str(error), code=Exit.DENIED, hint=login_hint())
     if error.status == _INCOMPATIBLE:
         from moldau.serialization.compatibility import plain_lines
 

@@ -1,13 +1,22 @@
 """`moldau login` and `moldau logout`, and the commands that use the login."""
 
+from contextlib import closing
+
 import pytest
 
+from moldau.cli.common.rest_options import RestLogin
+from moldau.cli.services.schema import client_of
+from moldau.core.net.http_client import HttpClient
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.in_process import run_in_process
+from tests.support.security.certificates import Site
 from tests.support.security.scripted_provider import CLIENT_ID, ScriptedProvider, token_broker_settings
 from tests.support.security.token_issuer import key_set
 
 pytestmark = pytest.mark.slow
+
+REGISTRY = "http://127.0.0.1:1"
+OTHER_SERVER = "http://127.0.0.1:2"
 
 
 @pytest.fixture
@@ -24,13 +33,28 @@ def login(provider, tmp_path):
 
 @pytest.fixture
 def moldau(tmp_path, monkeypatch):
-    def run(line, *, fails=False):
-        code, out, err = run_in_process(line.split(), {"XDG_CONFIG_HOME": str(tmp_path)})
+    def run(line, *, fails=False, **variables):
+        code, out, err = run_in_process(line.split(), {"XDG_CONFIG_HOME": str(tmp_path), **variables})
         assert bool(code) == fails, err
         return out + err
 
     monkeypatch.chdir(tmp_path)
     return run
+
+
+@pytest.fixture
+def authorizations(monkeypatch):
+    """Replace all REST servers with one that requires a login. Return the Authorization headers that it gets."""
+    received = []
+
+    def request(self, method, path, body, headers, **_):
+        received.append(headers.get("Authorization", ""))
+        if not received[-1]:
+            return 401, b'{"error_code": 401, "message": "Unauthorized"}', {}
+        return 200, b"{}" if "connectors" in path else b"[]", {}
+
+    monkeypatch.setattr(HttpClient, "request", request)
+    return received
 
 
 def test_commands_use_a_login_until_the_logout(moldau, login, provider, tmp_path):
@@ -70,3 +94,54 @@ def test_the_first_login_needs_a_provider(moldau):
     assert "give --issuer and --client-id" in moldau("login", fails=True)
     assert "needs both --issuer and --client-id" in moldau("login --client-id moldau", fails=True)
     assert "no profile" in moldau("logout", fails=True)
+
+
+def test_missing_tls_settings_are_named(moldau, provider, tmp_path):
+    site = Site(tmp_path / "certificates")
+    settings = token_broker_settings(tmp_path, key_set()) | site.settings("SASL_SSL")
+    with InProcessBroker(tmp_path / "data", settings) as broker:
+        login = f"login --issuer {provider.issuer} --client-id {CLIENT_ID} -b 127.0.0.1:{broker.port}"
+        assert "-X security.protocol=SASL_SSL" in moldau(login, fails=True)
+        login += " -X security.protocol=SASL_SSL"
+        error = moldau(login, fails=True)
+        assert "certificate" in error
+        assert "-X ssl.ca.location=FILE" in error
+        moldau(f"{login} -X ssl.ca.location={site.ca}")
+
+
+def test_the_registry_of_a_login_gets_its_token(moldau, login, authorizations):
+    moldau(f"{login} --registry {REGISTRY}")
+    moldau("login")
+    moldau("schema list")
+    moldau(f"schema list --registry {REGISTRY}/")
+    moldau("schema list", MOLDAU_REGISTRY=REGISTRY)
+    assert {header.split()[0] for header in authorizations} == {"Bearer"}
+    authorizations.clear()
+    moldau(f"schema list --registry {REGISTRY} -X sasl.username=bob -X sasl.password=secret")
+    moldau(f"schema list --registry {REGISTRY.replace('//', '//bob:secret@')}")
+    assert {header.split()[0] for header in authorizations} == {"Basic"}
+
+
+def test_other_servers_get_the_token_only_on_request(moldau, login, authorizations):
+    moldau(f"{login} --registry {REGISTRY}")
+    for command in (
+        f"schema list --registry {OTHER_SERVER}",
+        f"schema list --registry {REGISTRY}/other",
+        f"connector list --connect {OTHER_SERVER}",
+        "connector list",
+    ):
+        authorizations.clear()
+        assert "add --profile sso" in moldau(command, fails=True)
+        assert authorizations == [""]
+        moldau(f"{command} --profile sso")
+        assert authorizations[-1].startswith("Bearer ")
+
+
+def test_an_open_registry_client_sends_the_newest_token(moldau, login, authorizations, tmp_path, monkeypatch):
+    moldau(f"{login} --registry {REGISTRY}")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    with closing(client_of(RestLogin(REGISTRY, None, None, (), 1.0))) as registry:
+        registry.subjects()
+        moldau("login")
+        registry.subjects()
+    assert len(set(authorizations)) == 2
