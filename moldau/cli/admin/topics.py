@@ -33,7 +33,7 @@ from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, MoldauError
-from moldau.core.protocol.mirrors import MIRROR
+from moldau.core.protocol.mirrors import HIDDEN_MIRROR, MIRROR
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
 _TIERED_COLUMNS = ("local_start", "local_bytes", "remote_bytes")
@@ -157,7 +157,10 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
     if flags["purge"]:
         targets.append(f"the remote records of deleted topics named {' or '.join(names)}")
     for item in existing:
-        if mirror := cluster.readable_topic_config(item.name, MIRROR):
+        mirror = cluster.readable_topic_config(item.name, MIRROR)
+        if mirror == HIDDEN_MIRROR:
+            message(f"note: a mirror copies {item.name} again, unless the cluster's operator excludes the topic")
+        elif mirror:
             message(
                 f"note: mirror {mirror} copies {item.name} again if its source has the topic; to prevent that, first "
                 f"run `moldau mirror alter {mirror} --set topics.exclude=REGEX`"
@@ -424,7 +427,10 @@ def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> N
 
 def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
     yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
-    if mirror := item["configs"].get(MIRROR):
+    mirror = item["configs"].get(MIRROR)
+    if mirror == HIDDEN_MIRROR:
+        yield "  This topic is a read-only copy until the cluster's operator promotes it."
+    elif mirror:
         yield f"  This topic is a read-only copy: see `moldau mirror status {mirror}`."
     for name, value in item["configs"].items():
         yield f"  {name}={value}"

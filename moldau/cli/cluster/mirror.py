@@ -39,7 +39,15 @@ from moldau.client.mirrors.topic_promotion import TopicsControl
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
-from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, PROMOTED_TOPIC, SCHEMAS_TOPIC, STOPPING, mirror_config
+from moldau.core.protocol.mirrors import (
+    MIRRORING,
+    PROMOTED,
+    PROMOTED_TOPIC,
+    SCHEMAS_TOPIC,
+    STOPPING,
+    mirror_config,
+    source_name,
+)
 
 PROGRESS_S = 2.0  # the minimum interval between two "waiting" messages
 _SECONDS = NumberRange(0, 7 * 86400)
@@ -176,9 +184,11 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
     if not force:
         hint = f"{_HINT_IDLE}. Then {hint}. If the source is gone, {forcing}"
     with _control(connection, name, options["wait"] + options["quiet_time"]) as control, _timeout_hint(hint):
-        was_forced = mirror_config(mirror_settings(control.brokers, name)).is_forced
+        config = mirror_config(mirror_settings(control.brokers, name))
         promoted = _promoted_part(control, pattern)
         first = promoted.status()
+        if first.prerequisites:
+            _explain_read_only_schemas(name, are_selected=config.selects_schemas)
         _confirm_promotion(name, first, force=force, yes=options["yes"], is_partial=promoted is not control)
         try:
             last = promotion.promote(promoted, force=force, quiet_s=options["quiet_time"])
@@ -195,7 +205,7 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
                 message(f"note: {printable(note)}")
         result = {
             "name": name,
-            "forced": was_forced or (force and first.state != PROMOTED),
+            "forced": config.is_forced or (force and first.state != PROMOTED),
             "topics_pattern": pattern,
             "partitions": [progress_row(partition) for partition in last.partitions],
             "capped_offsets": control.offset_changes,
@@ -222,10 +232,23 @@ def _promoted_part(control: ClusterMirrorControl, pattern: str | None) -> promot
     part = TopicsControl(control, config, pattern)
     control.narrow = part.narrow
     earlier = [key.removeprefix(PROMOTED_TOPIC) for key in settings if key.startswith(PROMOTED_TOPIC)]
-    if not (config.promoting or any(map(part.includes, [*control.status().topics, *earlier]))):
-        hint = f"the whole name at the source must match; see `moldau mirror status {name}`"
+    topics = [*control.status().topics, *earlier]
+    if not (config.promoting or any(map(part.includes, topics))):
+        meant = [topic for topic in topics if re.search(pattern, topic)] or topics
+        names = some_of([source_name(config, topic) for topic in meant])
+        hint = f"the pattern must match a whole name at the source, such as: {names}" if names else "it has no topics"
         raise CliError(f"mirror {name} has no topic that matches {pattern}", hint=hint, code=Exit.NOT_FOUND)
     return part
+
+
+def _explain_read_only_schemas(name: str, *, are_selected: bool) -> None:
+    """Say how the topics that are promoted ahead of the others get new schemas."""
+    message("note: schemas stay read-only here until the whole mirror is promoted; register new ones at the source")
+    if are_selected:
+        message(
+            f"note: a new subject that is named after a record also needs `moldau mirror alter {name} "
+            "--set schemas.subjects=REGEX`; the status then lists the ACLs that it lacks"
+        )
 
 
 def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bool, is_partial: bool = False) -> None:
@@ -242,8 +265,6 @@ def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bo
     if current.state != MIRRORING:
         message("note: this mirror has already stopped, so it lacks what the source has received since then")
     loss = " What has not been copied is lost, and open transactions are aborted." if force else ""
-    if current.prerequisites:
-        message("note: schemas stay read-only here until the whole mirror is promoted; register new ones at the source")
     stopped = f"copying {some_of(list(current.topics))}" if is_partial else f"mirror {name}"
     confirm(f"Stop {stopped} for good, and make {count_text(len(current.topics), 'topic')} writable?{loss}", yes=yes)
 

@@ -23,7 +23,7 @@ from moldau.client.errors import UNKNOWN_TOPIC, NotFound
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import ErrorCode, MoldauError
-from moldau.core.protocol.mirrors import MIRROR
+from moldau.core.protocol.mirrors import HIDDEN_MIRROR, MIRROR
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name, without_origin
@@ -416,7 +416,11 @@ class CliProducer:
         if self._has_rejected_keyless and "compact" in self._topic_config("cleanup.policy"):
             hint = _ADD_KEYS if self._restore is None else _RESTORE_KEYLESS.format(partitions=self._restore.partitions)
             raise CliError(f"topic {self._topic} is compacted, and rejects records without a key", hint=hint)
-        if self._failed.code() == ErrorCode.POLICY_VIOLATION and (mirror := self._topic_config(MIRROR)):
+        if self._failed.code() == ErrorCode.POLICY_VIOLATION and Admin(self._connection).mirrored_topics([self._topic]):
+            mirror = self._topic_config(MIRROR)
+            if mirror in ("", HIDDEN_MIRROR):
+                hint = "write to the mirror's source, or ask the cluster's operator to promote the topic"
+                raise CliError(f"topic {self._topic} is read-only, because a mirror copies it", hint=hint)
             hint = f"write to the mirror's source, or make the topic writable with `moldau mirror promote {mirror}`"
             raise CliError(f"topic {self._topic} is read-only, because mirror {mirror} copies it", hint=hint)
         raise authorization_error(self._failed, "write", TOPIC, self._topic) or KafkaException(self._failed)

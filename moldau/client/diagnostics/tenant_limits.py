@@ -20,6 +20,7 @@ from moldau.security.tenants.settings import TOPIC_MAX
 _LOOKUP_S = 5.0  # the timeout per request; short, because the lookup delays the error
 _NEXT_STEP = "Reduce the usage, or ask for a higher limit"
 _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 minutes, transactional ones after days"
+_MAY_BE_MIRRORED = "A mirrored topic also rejects writes with this error until it is promoted."
 _THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
 
 _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
@@ -66,7 +67,8 @@ def limit_note(connection: Connection, error_text: str) -> str:
         if not name or "message timed out" in words or "an earlier write" in words:
             return ""
         limits = " or ".join(suspects)
-        return f"Tenant {name} may have reached its {limits}: `moldau tenant describe {name}` shows the usage."
+        note = f"Tenant {name} may have reached its {limits}: `moldau tenant describe {name}` shows the usage."
+        return f"{note} {_MAY_BE_MIRRORED}" if "policy violation" in words else note
 
 
 def with_limit_note(connection: Connection, error_text: str) -> str:

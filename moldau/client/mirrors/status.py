@@ -141,6 +141,13 @@ def _missing(partition: PartitionReport, check: str) -> str:
     return "a transaction is open at the source" if partition.open_transactions else ""
 
 
+def _shown_text(text: str, code: str) -> str:
+    """Return a problem's message. Brokers word a rejected login as an outage, which clients of release 0.5 rely on."""
+    if reported_code(code, text) == ProblemCode.LOGIN_REJECTED:
+        return text.replace("cannot reach the source", "cannot log in to the source", 1)
+    return text
+
+
 def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]) -> MirrorStatus:
     """Return the status from at least one report. `failures` says, by broker id, why other brokers gave none."""
     partitions = {
@@ -154,8 +161,13 @@ def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]
         for topic, count in report.topics.items()
         for index in range(count)
     }
-    partitions |= {(led.topic, led.partition): led for report in reports for led in report.partitions}
-    jobs = [job for report in reports for job in report.jobs]
+    jobs = []
+    for report in reports:
+        for led in report.partitions:
+            partitions[led.topic, led.partition] = replace(led, problem=_shown_text(led.problem, led.problem_code))
+        for job in report.jobs:
+            problems = [replace(problem, text=_shown_text(problem.text, problem.code)) for problem in job.problems]
+            jobs.append(SyncReport(job.check, problems))
     jobs += [
         SyncReport(None, [MirrorProblem(f"broker {id} gave no report: {why}", code=ProblemCode.LOCAL_BROKER_DOWN)])
         for id, why in failures.items()

@@ -40,9 +40,14 @@ OUTDATED_GROUPS = (
     "(stop their consumers; dead members expire in about a minute)"
 )
 
+NEW_SUBJECTS_ADVICE = (
+    "If a subject of the source does not arrive here, ask the operator to add it to the mirror's schemas.subjects"
+)
+
 # These two topic configs are set only by the controller.
 MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic
 FORCED_EPOCH = "moldau.mirror.forced.epoch"  # the first leader epoch after the topic's latest forced promotion
+HIDDEN_MIRROR = "(hidden)"  # the value of MIRROR that a tenant's users see
 
 # The prefixes of topic configs that are never copied, because they depend on a cluster's own brokers and bucket.
 _LOCAL_CONFIGS = (

@@ -25,7 +25,7 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, MoldauError
-from moldau.core.protocol.mirrors import MIRROR
+from moldau.core.protocol.mirrors import HIDDEN_MIRROR, MIRROR, NEW_SUBJECTS_ADVICE
 from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
 from moldau.registry.errors import RegistryError
@@ -175,6 +175,8 @@ class LeaderElection:
         name = self._topic.name
         with BrokerPool(self._connection) as brokers:
             mirror = mirror_config_values(brokers, [name], MIRROR).get(name)
+        if mirror == HIDDEN_MIRROR:
+            return f"topic {name} is a copy. Change schemas at the source until it is promoted. {NEW_SUBJECTS_ADVICE}"
         if mirror:
             return f"topic {name} is a copy. Change schemas at the source until `moldau mirror promote {mirror}`"
         if self._confluent.is_active():

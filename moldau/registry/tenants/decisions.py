@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from moldau.core.protocol.mirrors import NEW_SUBJECTS_ADVICE
 from moldau.core.protocol.stored import subjects
 from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, SchemasRecord, encode, parse_key
 from moldau.registry import errors
@@ -53,7 +54,8 @@ def inside_tenant(
     records, answer = decide(scoped)
     if records and scoped.state.is_mirrored and not by_mirror:
         raise errors.not_permitted(
-            "A mirror copies this tenant's schemas. Change them at the source until the mirror is promoted"
+            "A mirror copies this tenant's schemas. Change them at the source until the mirror is promoted. "
+            + NEW_SUBJECTS_ADVICE
         )
     if records and view.state.mode(None) == "READONLY_OVERRIDE":
         raise errors.not_permitted("The registry is in read-only mode for all tenants")

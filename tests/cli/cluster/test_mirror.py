@@ -268,3 +268,13 @@ def test_topics_are_promoted_one_team_at_a_time(old: ThreadedBroker, new: Thread
     assert "--topics 'pay.{5}'" in moldau(new, promote, 1)
     assert "by force" in moldau(new, promote + " --topics pay.{5} --force")
     assert "by force" not in moldau(new, promote)
+
+
+def test_a_partial_promotion_into_a_tenant_explains_names_and_new_subjects(old: ThreadedBroker, tmp_path: Path) -> None:
+    moldau(old, "topic create _schemas")
+    with ThreadedBroker(tmp_path / "new", WITH_TENANTS) as new:
+        moldau(new, "tenant create red")
+        start_mirror(new.bootstrap, old.bootstrap, {"tenant": "red", "topics": "orders"})
+        wait_until_caught_up(new.bootstrap)
+        assert "such as: orders\n" in moldau(new, "mirror promote old --topics red.orders", Exit.NOT_FOUND)
+        assert "--set schemas.subjects=" in moldau(new, "mirror promote old --topics orders", Exit.USAGE)

@@ -2,8 +2,15 @@
 
 import pytest
 
-from moldau.client.mirrors.status import MirrorStatus, problem_rows
-from moldau.core.protocol.mirrors import MIRRORING, PENDING_OFFSETS, MirrorProblem, SyncReport
+from moldau.client.mirrors.status import MirrorStatus, combine_reports, problem_rows
+from moldau.core.protocol.mirrors import (
+    MIRRORING,
+    PENDING_OFFSETS,
+    BrokerReport,
+    MirrorProblem,
+    PartitionReport,
+    SyncReport,
+)
 
 
 def status_with(problem):
@@ -31,3 +38,14 @@ def test_an_outage_is_recognized_by_its_code(text, sent, code):
 )
 def test_only_some_notes_delay_a_promotion(text, code, waits):
     assert bool(status_with(MirrorProblem(text, is_note=True, code=code)).missing("")) == waits
+
+
+@pytest.mark.parametrize("code", ["", "login_rejected"])
+def test_a_rejected_login_is_not_shown_as_an_outage(code):
+    text = "cannot reach the source a:1: wrong password; give a corrected login with --from-config"
+    partition = PartitionReport(topic="orders", partition=0, problem=text, problem_code=code)
+    job = SyncReport("", [MirrorProblem(text, code=code)])
+    report = BrokerReport(state=MIRRORING, topics={}, partitions=[partition], jobs=[job])
+    (row,) = problem_rows("east", combine_reports([report], {}))
+    assert row["problem"].startswith("cannot log in to the source a:1: wrong password")
+    assert row["code"] == "login_rejected"

@@ -246,7 +246,9 @@ class MirroredPartition:
         """Record the source's current high watermark."""
         self.source_offset = offset
         if self.state == COPYING:
-            self._goal = self._goal or (offset, self._clock.wall_ms())
+            # A selection of schemas lowers its offset if it ends without a write. The old goal is then out of reach.
+            if self._goal is None or offset < self._goal[0]:
+                self._goal = (offset, self._clock.wall_ms())
             self.maintain()
 
     def maintain(self) -> None:

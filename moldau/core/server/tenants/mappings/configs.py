@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.describe_configs import (
 )
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult as ConfigEntry
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
-from moldau.core.protocol.mirrors import MIRROR
+from moldau.core.protocol.mirrors import HIDDEN_MIRROR, MIRROR
 from moldau.core.server.tenants.declarations import NOT_FOR_TENANTS, Step, declare, rewriting
 from moldau.core.server.tenants.fields import GROUP, PLAIN, TOPIC, FieldKind, changed, depending_on, unless_empty
 from moldau.core.server.tenants.partial_requests import rejecting
@@ -108,7 +108,7 @@ def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeCo
         configs = [_own_tenant_setting(entry) for entry in result.configs]
     else:  # a tenant sees that a topic is mirrored, but not the mirror's name
         configs = [
-            changed(entry, value="(hidden)", synonyms=[]) if entry.name == MIRROR and entry.value else entry
+            changed(entry, value=HIDDEN_MIRROR, synonyms=[]) if entry.name == MIRROR and entry.value else entry
             for entry in result.configs
         ]
     return changed(result, configs=configs)
