@@ -230,7 +230,6 @@ def _promoted_part(control: ClusterMirrorControl, pattern: str | None) -> promot
     with usage_errors("--topics", caught=(re.error, OverflowError, RecursionError)):
         re.compile(pattern)
     part = TopicsControl(control, config, pattern)
-    control.narrow = part.narrow
     earlier = [key.removeprefix(PROMOTED_TOPIC) for key in settings if key.startswith(PROMOTED_TOPIC)]
     topics = [*control.status().topics, *earlier]
     if not (config.promoting or any(map(part.includes, topics))):
@@ -238,6 +237,7 @@ def _promoted_part(control: ClusterMirrorControl, pattern: str | None) -> promot
         names = some_of([source_name(config, topic) for topic in meant])
         hint = f"the pattern must match a whole name at the source, such as: {names}" if names else "it has no topics"
         raise CliError(f"mirror {name} has no topic that matches {pattern}", hint=hint, code=Exit.NOT_FOUND)
+    control.narrow = part.narrow
     return part
 
 

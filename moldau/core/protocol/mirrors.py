@@ -23,6 +23,7 @@ AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
 SCHEMAS_TOPIC = "_schemas"
 SELECTS_SCHEMAS = "status.schemas.selected"
+SUBJECT_NAMES = "status.schemas.names"  # the only status that a broker sets, for which it needs CLUSTER_ACTION
 # A mirror gets a setting for each topic that was promoted ahead of the others. Its key is this prefix plus the topic's
 # name, and its value is the pattern of that promotion.
 PROMOTED_TOPIC = "status.promoted."
@@ -141,6 +142,9 @@ class MirrorConfig:
     schemas_ids: tuple[str, ...] = option(SCHEMAS_IDS, (), internal=True, doc="NAME:ID of each tenant in `_schemas`.")
     selects_schemas: bool = option(
         SELECTS_SCHEMAS, False, internal=True, doc="Whether the tenant's `_schemas` is a selection. It is never reset."
+    )
+    subject_names: str = option(
+        SUBJECT_NAMES, "[]", internal=True, doc="The names whose ACLs protect the selected subjects, as JSON."
     )
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")

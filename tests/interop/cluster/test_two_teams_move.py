@@ -53,6 +53,7 @@ def test_neither_team_gets_anything_of_the_other(tmp_path, capsys):
             create_acls(
                 old, parse(f"allow User:{team} read on topic {team}-orders\nallow User:* read on group {team}-billing")
             )
+            create_acls(old, parse(f"allow User:{team} read on topic prefixed com."))
             create_tenant(new, team)
         start_mirror(new, kafka.bootstrap, {"tenant": "red", "topics": "red-.*"}, name="red")
         start_mirror(
@@ -78,4 +79,4 @@ def test_neither_team_gets_anything_of_the_other(tmp_path, capsys):
             assert (f"{team}.{team}-billing" in groups, f"{team}.{other}" in groups) == (True, False)
         assert {acl.name for acl in acls(new)} == {
             f"{team}.{team}-{name}" for team in TEAMS for name in ("orders", "billing")
-        }
+        } | {"red.com.red.Order", "blue.com.blue.Order", "blue.com.blue.Late"}

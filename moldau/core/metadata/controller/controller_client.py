@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
+from moldau.core.metadata.configs.config_alteration import ConfigAlteration
 from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic, TopicCreationResults
 from moldau.core.net.node_client import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
@@ -26,6 +27,11 @@ from moldau.core.protocol.messages.create_topics import (
     CreatableTopicConfig,
     CreatableTopicResult,
     CreateTopicsRequest,
+)
+from moldau.core.protocol.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
 )
 
 A = TypeVar("A")
@@ -83,6 +89,18 @@ def assign_directories(
         for directory, topics in placed.items()
     ]
     return _send(channel, AssignReplicasToDirsRequest(*broker, directories), lambda _response: True)
+
+
+def alter_config(channel: ControllerChannel, alteration: ConfigAlteration) -> Pending[Refusal | bool]:
+    """Change individual configs of one resource."""
+
+    def outcome(response: Any) -> Refusal | bool:
+        (result,) = response.responses
+        return Refusal(ErrorCode(result.error_code), result.error_message) if result.error_code else True
+
+    configs = [AlterableConfig(*change) for change in alteration.changes]
+    resource = AlterConfigsResource(alteration.resource_type, alteration.name, configs)
+    return _send(channel, IncrementalAlterConfigsRequest([resource]), outcome)
 
 
 def _send(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> Pending[A | Refusal]:

@@ -18,7 +18,13 @@ from moldau.core.metadata import features, producer_ids
 from moldau.core.metadata.brokers import broker_records, departed_brokers, log_directories
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
-from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, decide_alterations
+from moldau.core.metadata.configs.config_alteration import (
+    AlterConfigOp,
+    AlterConfigResult,
+    ConfigAlteration,
+    ConfigChange,
+    decide_alterations,
+)
 from moldau.core.metadata.configs.config_records import ineffective_configs
 from moldau.core.metadata.configs.dead_letters import DeadLetterPolicy, dead_letter_config
 from moldau.core.metadata.controller import controller_client
@@ -280,6 +286,15 @@ class QuorumController:
             if refused is not None:
                 return completed(refused)
         return self.writer.accept_all(log_directories.decide_online(self.latest, broker_id, online))
+
+    def set_mirror_status(self, mirror: str, key: str, text: str) -> Pending[Refusal | bool]:
+        """Store a setting that this broker reports for a mirror."""
+        alteration = ConfigAlteration(MIRROR_RESOURCE, mirror, [ConfigChange(key, AlterConfigOp.SET, text)])
+        if channel := self._remote_controller:
+            return controller_client.alter_config(channel, alteration)
+        return self.alter_configs([alteration], {}).map(
+            lambda results: results if isinstance(results, Refusal) else results[0] or True
+        )
 
     def alter_configs(
         self, alterations: Sequence[ConfigAlteration], brokers: Mapping[str, Option], *, validate_only: bool = False

@@ -16,6 +16,7 @@ from moldau.core.base.ids import UUID_SIZE
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import name_prefix, promoted_topics, topics_of
+from moldau.core.metadata.mirrors.name_acls import NameAcls
 from moldau.core.metadata.mirrors.team_acls import TeamAcls
 from moldau.core.metadata.security.acls import acl_problem, has_filter_only_value
 from moldau.core.protocol.mirrors import ALL_TOPICS, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, matches
@@ -91,7 +92,7 @@ class AclSync:
         return copied_acl_id(self._mirror, self._config, acl)
 
     def _for_selected_topics(self, acls: list[AclBinding]) -> list[AclBinding]:
-        """Limit ACLs to the mirrored topics, and to the groups and transactional ids of those topics' users."""
+        """Limit ACLs to the mirrored topics, and to the other resources that those topics' users need."""
         of_topics = self._on_mirrored_topics(acls)
         users = {acl.principal for acl in of_topics if not _denies(acl)}
         are_public = any(user.endswith(ANY_NAME) for user in users)
@@ -101,12 +102,35 @@ class AclSync:
             if acl.resource in _OF_CLIENTS
             and (are_public or acl.principal in users or acl.principal.endswith(ANY_NAME) or _denies(acl))
         ]
+        of_other_names = []
+        foreign = set()
         if self._config.tenant:
             own_topics = set(self._topics) - {name_prefix(self._config) + SCHEMAS_TOPIC}
             foreign = TeamAcls(own_topics, self._consumed, of_topics, acls).of_other_teams(of_clients)
             text = "these ACLs are not copied, because they name groups or users of other teams"
             of_clients = self._without(of_clients, foreign, text)
-        return of_topics + of_clients
+            users |= {acl.principal for acl in of_clients if not _denies(acl)}
+            of_other_names = self._on_other_names(acls, users)
+        wanted = of_topics + of_clients + of_other_names
+        self._note_omissions(set(acls).difference(wanted, foreign, self._image.acls.values()), users)
+        return wanted
+
+    def _on_other_names(self, acls: list[AclBinding], users: set[str]) -> list[AclBinding]:
+        """Return the ACLs of a tenant's users on its subjects, and on the topics that they may create later."""
+        names = NameAcls(self._image, self._mirror, self._config, acls)
+        grants = names.grants(users)
+        # A team that has moved keeps grants that the source has revoked, and these still need their denials.
+        copied = {acl for id, acl in self._image.acls.items() if self._moved and id == self._id(acl)}
+        return grants + names.denials([*grants, *(acl for acl in copied if not _denies(acl))])
+
+    def _note_omissions(self, omitted: set[AclBinding], users: set[str]) -> None:
+        """List the ACLs that are not copied as they are. Those that the topics' users may miss come first."""
+        own = {acl for acl in omitted if acl.principal in users or acl.principal.endswith(ANY_NAME)}
+        broad = {acl for acl in omitted if self._matching_topics(acl)}
+        text = "these ACLs are copied only for existing names, so add ACLs for topics that you create here"
+        self._note(text, broad)
+        self._note("these ACLs of the topics' users reach beyond the mirror; add those that they need", own - broad)
+        self._note("these ACLs are not copied, because their users have no mirrored topic", omitted - own - broad)
 
     def _of_moved_teams(self, acls: set[AclBinding]) -> set[AclBinding]:
         """Return the ACLs that no longer follow the source, because their topics were promoted ahead of the others.

@@ -34,6 +34,7 @@ from moldau.core.protocol.mirrors import (
     PROMOTED_TOPIC,
     PROMOTING,
     STOPPING,
+    SUBJECT_NAMES,
     MirrorConfig,
     matches,
     mirror_config,
@@ -59,7 +60,8 @@ def alter_mirror(
     after = apply_alteration(before, alteration, {})
     if isinstance(after, Refusal):
         return after
-    if alteration.whole or any(change.name.startswith("status.") for change in alteration.changes):
+    keys = [change.name for change in alteration.changes]
+    if alteration.whole or (keys != [SUBJECT_NAMES] and any(key.startswith("status.") for key in keys)):
         return invalid_request("Mirrors are changed with IncrementalAlterConfigs, and their status is read-only.")
     if ("state", AlterConfigOp.SET, MIRRORING) in alteration.changes:
         if refusal := _creation_problem(image, name):

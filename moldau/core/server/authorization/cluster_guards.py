@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
 from moldau.core.protocol.messages.incremental_alter_configs import IncrementalAlterConfigsRequest
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
-from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE, SUBJECT_NAMES
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.authorization.access_check import DENIED, AccessCheck, Guard
 from moldau.core.server.dispatch.api_registry import Handler
@@ -152,6 +152,10 @@ def configs(operation: AclOperation) -> Guard:
         for resource in request.resources:
             kind = _resource_of(resource.resource_type)
             name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else resource.resource_name
+            if _is_subject_report(request, resource):
+                is_node = ctx.tenant is None and ask.may(AclOperation.CLUSTER_ACTION, kind, name)
+                (kept if is_node else refused).append(resource)
+                continue
             lesser = _lesser_right(request, resource) if kind == AclResourceType.TOPIC else None
             allowed = (lesser is not None and ask.topic(lesser, name)) or ask.may(operation, kind, name)
             if allowed and kind == AclResourceType.CLUSTER:
@@ -181,6 +185,12 @@ def configs(operation: AclOperation) -> Guard:
         return map_pending(handler(ctx, request, version), add) if kept else add(response())
 
     return guard
+
+
+def _is_subject_report(request: Any, resource: Any) -> bool:
+    """Return whether a config request only reports the subjects that a broker has selected for a mirror."""
+    is_of_mirror = isinstance(request, IncrementalAlterConfigsRequest) and resource.resource_type == MIRROR_RESOURCE
+    return is_of_mirror and [config.name for config in resource.configs] == [SUBJECT_NAMES]
 
 
 def _lesser_right(request: Any, resource: Any) -> AclOperation | None:

@@ -76,7 +76,7 @@ class MirrorManager:
         for name, config in configs.items():
             if name not in self.running:
                 source = MirrorSource(env, name, config, controller.settings.cluster_id)
-                records = RecordCopier(env, self._replicas, source, lambda: controller.image)
+                records = RecordCopier(env, self._replicas, source, controller)
                 groups = GroupSync(env, controller, self._coordinators, source)
                 self.running[name] = RunningMirror(source, MetadataSync(env, controller, source), records, groups)
             self.running[name].source.config = config

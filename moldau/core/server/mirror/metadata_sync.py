@@ -19,6 +19,7 @@ from moldau.core.metadata.mirrors.mirrored_topics import (
     outdated_brokers,
     topics_of,
 )
+from moldau.core.metadata.mirrors.name_acls import missing_grant_notes
 from moldau.core.metadata.mirrors.selected_schemas import holds_selection, needs_selection, selection_id
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
@@ -117,6 +118,7 @@ class MetadataSync:
             problems += self._store_schemas_ids(tenants)
         if source.config.copies_acls:
             problems += yield from self._acls.run(metadata, tenants)
+        problems += missing_grant_notes(controller.latest, source.name, source.config)
         problems += yield from self._group_configs.run(SourceGroups(source, metadata, controller.latest))
         return problems + tenants.notes(controller.latest) + version_notes(source) + self._selection_notes()
 

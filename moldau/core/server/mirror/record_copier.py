@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import LONG_MAX
-from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.mirrors.mirrored_topics import name_prefix
 from moldau.core.metadata.mirrors.selected_schemas import holds_selection
 from moldau.core.net.node_client import RequestFailure
@@ -45,9 +45,9 @@ class RecordCopier:
     """Assigns a mirror's partitions to fetchers as leaders change in either cluster, and measures their lag."""
 
     def __init__(
-        self, env: NodeEnvironment, replicas: ReplicaManager, source: MirrorSource, image: Callable[[], MetadataImage]
+        self, env: NodeEnvironment, replicas: ReplicaManager, source: MirrorSource, controller: QuorumController
     ) -> None:
-        self._image = image
+        self._controller = controller
         self._env = env
         self._replicas = replicas
         self._source = source
@@ -118,7 +118,7 @@ class RecordCopier:
             # This is imported late, because it loads msgspec.
             from moldau.core.server.mirror.schemas.schema_sync import SchemaSync
 
-            self.schemas = SchemaSync(self._env, self._source, target, self._image, self._throttle)
+            self.schemas = SchemaSync(self._env, self._source, target, self._controller, self._throttle)
 
     def stop(self) -> None:
         """Stop fetching. Responses that arrive later are ignored."""

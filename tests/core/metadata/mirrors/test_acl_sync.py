@@ -4,10 +4,11 @@ import pytest
 
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.metadata.mirrors.acl_sync import AclSync
+from moldau.core.metadata.mirrors.name_acls import missing_grant_notes
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, PROMOTED_TOPIC, MirrorConfig
+from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, PROMOTED_TOPIC, SUBJECT_NAMES, MirrorConfig
 from moldau.core.protocol.stored.metadata import ConfigRecord
-from moldau.security.acl_text import parse
+from moldau.security.acl_text import format_acl, parse
 from tests.support.metadata.images import replayed, with_topics
 
 CONSUMED = {"t.red-billing": {"t.red-orders"}, "t.blue-billing": {"t.blue-orders"}}
@@ -64,3 +65,73 @@ def test_a_team_that_has_moved_can_be_locked_out_at_the_source(topics):
     image = replayed(synced(mirrored("red-orders", "blue-orders"), config, RED + BLUE), promotion)
     lockout = "deny User:* write on topic red-orders\ndeny User:red all on topic *\ndeny User:red all on group *"
     assert set(synced(image, config, lockout).acls.values()) == set(parse(RED))
+
+
+HR = MirrorConfig(tenant="t", topics="hr-.*", excluded_topics="hr-blue")
+HR_READS = "allow User:hr read on topic hr-pay\n"
+HR_PREFIX = "allow User:hr read on topic prefixed hr-\n"
+
+
+def with_subject(*topics):
+    settings = {"tenant": "t", SUBJECT_NAMES: '["co.Pay"]'}
+    records = [ConfigRecord(MIRROR_RESOURCE, "old", key, text) for key, text in settings.items()]
+    return replayed(mirrored("t.hr-pay", *topics), records)
+
+
+def seen_by_tenant(image):
+    return set(parse("\n".join(map(format_acl, image.acls.values())).replace(" t.", " ").replace(":t/", ":")))
+
+
+@pytest.mark.parametrize(
+    ("source", "copied"),
+    [
+        ("allow User:hr write on topic co.Pay", "allow User:hr write on topic co.Pay"),
+        ("allow User:hr read on topic co.Blue\nallow User:blue read on topic co.Pay", ""),
+        ("allow User:hr read on topic *\ndeny User:blue read on topic co.Pay", "allow User:hr read on topic co.Pay"),
+        (
+            "allow User:* read on topic prefixed co.\ndeny User:eve all on topic prefixed c",
+            "allow User:* read on topic co.Pay\ndeny User:eve all on topic co.Pay",
+        ),
+        (HR_PREFIX + "deny User:* all on topic hr-later", HR_PREFIX + "deny User:* all on topic hr-later"),
+        (HR_PREFIX + "deny User:hr all on topic hr-blue", ""),
+        ("allow User:hr read on topic prefixed h", ""),
+        ("allow User:hr create on topic hr-later", "allow User:hr create on topic hr-later"),
+    ],
+)
+def test_a_team_keeps_its_rights_on_subjects_and_future_topics_and_gains_none(source, copied):
+    assert seen_by_tenant(synced(with_subject(), HR, HR_READS + source)) == set(parse(HR_READS + copied))
+
+
+def test_a_prefix_does_not_open_a_topic_that_the_tenant_already_has():
+    image = replayed(with_subject("t.hr-own"), [ConfigRecord(ResourceType.TOPIC, "t.hr-own", MIRROR, None)])
+    assert seen_by_tenant(synced(image, HR, HR_PREFIX)) == set(parse(HR_READS))
+
+
+def test_a_grant_that_outlives_its_original_keeps_its_denials():
+    denial = "deny User:* read on topic hr-later"
+    promotion = [
+        ConfigRecord(ResourceType.TOPIC, "t.hr-pay", MIRROR, None),
+        ConfigRecord(MIRROR_RESOURCE, "old", PROMOTED_TOPIC + "t.hr-pay", "hr-pay"),
+    ]
+    image = replayed(synced(with_subject(), HR, HR_PREFIX + denial), promotion)
+    assert seen_by_tenant(synced(image, HR, denial)) == set(parse(HR_READS + HR_PREFIX + denial))
+
+
+def test_narrowed_and_omitted_acls_are_listed():
+    sync = AclSync(with_subject(), "old", HR, {}, {})
+    source = "allow User:hr all on topic prefixed h\nallow User:hr create on cluster\nallow User:bo read on group g"
+    sync.steps(parse(source), lambda _: False, allows_everyone=False)
+    assert [note.text.rpartition(" on ")[2] for note in sync.notes] == ["topic prefixed t.h", "cluster", "group t.g"]
+
+
+@pytest.mark.parametrize(
+    ("source", "missing"),
+    [
+        ("", ["User:NAME (co.Pay)"]),
+        (HR_READS + "allow User:mirror read on topic *", ["User:hr (co.Pay)"]),
+        (HR_READS + "allow User:* read on topic co.Pay", []),
+    ],
+)
+def test_the_status_says_who_cannot_read_a_subject(source, missing):
+    notes = missing_grant_notes(synced(with_subject(), HR, source), "old", HR)
+    assert [note.text.rpartition(": ")[2] for note in notes] == missing

@@ -15,14 +15,23 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
+from moldau.core.protocol.mirrors import SUBJECT_NAMES
 from moldau.security.acl import AclFilter
 from moldau.security.acl_text import parse
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.threaded_broker import ThreadedBroker
-from tests.support.mirrors import NAME, mirror_control, promote_mirror, start_mirror, wait_until_caught_up
+from tests.support.cli.in_process import run_with_files
+from tests.support.mirrors import (
+    NAME,
+    mirror_control,
+    promote_mirror,
+    schema_record,
+    start_mirror,
+    wait_until_caught_up,
+)
 from tests.support.security.login_relay import LoginRelay
 from tests.support.tenants import OF_PROCESSES, PASSWORD, ROOT, Site
-from tests.support.waiting import wait_until
+from tests.support.waiting import TIMEOUT_S, wait_until
 from tests.support.wire.batches import build
 from tests.support.wire.share_member import call, configure_group, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic, produce
@@ -270,3 +279,52 @@ def test_a_reader_notices_a_copy_and_each_forced_promotion_in_a_chain(site):
         promote_mirror(target.root, force=True)
         inherited, epochs, source = epochs.get("orders", 0), forced_epochs(reader, ["orders"]), target
         assert epochs["orders"] > inherited
+
+
+def test_a_team_is_told_why_it_cannot_write_and_gets_its_subjects_acls(site, tmp_path):
+    old = site()
+    new = site()
+    for name in ("orders", "_schemas"):
+        Admin(old.root).create_unless_exists(name, 1, 1, {})
+    rights = parse("allow User:ann write on topic orders\nallow User:ann read on topic co/price.proto")
+    create_acls(old.root, rights)
+    new.add_tenant("red")
+    new.add_user("red/ann")
+    start_mirror(new.root, old.server.bootstrap, {"tenant": "red", "topics": "orders", "schemas.subjects": "co/.*"})
+    wait_until_caught_up(new.root)
+    for user, command in [
+        ("ann", "produce"),
+        ("admin", "produce"),
+        ("admin", "topic describe"),
+        ("admin", "topic delete --dry-run"),
+    ]:
+        login = new.properties(f"red/{user}", tmp_path / user)
+        _, out, err = run_with_files([*command.split(), "orders", "--command-config", login], {}, b"late\n")
+        assert "the cluster's operator" in err + out.decode()
+
+    producer = old.root.producer({"enable.idempotence": False})
+    key, value = schema_record("co/price.proto", 1)
+    producer.produce("_schemas", value, key)
+    assert producer.flush(TIMEOUT_S) == 0
+    promote_mirror(new.root)
+    assert set(acls(new.connection("red/admin"))) == set(rights)
+
+
+def test_only_nodes_report_a_mirrors_subjects(site):
+    new = site()
+    new.add_tenant("red")
+    new.add_user("node")
+    new.add_user("op")
+    create_acls(
+        new.root, parse("allow User:node cluster-action on cluster\nallow User:op alter,alter-configs on cluster")
+    )
+    start_mirror(new.root, site().server.bootstrap)
+    report = {SUBJECT_NAMES: "[]"}
+    with BrokerPool(new.connection("node")) as brokers:
+        alter_mirror(brokers, NAME, report)
+    for user, settings in [("op", report), ("red/admin", report), ("node", report | {"topics": "a"})]:
+        with (
+            BrokerPool(new.connection(user)) as brokers,
+            pytest.raises(KafkaError, match=r"(?i)authoriz|not available to a tenant"),
+        ):
+            alter_mirror(brokers, NAME, settings)

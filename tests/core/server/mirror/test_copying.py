@@ -433,3 +433,13 @@ def test_a_forced_promotion_of_some_topics_survives_a_restart_and_leaves_the_oth
     promote(SiteControl(pair.copy), force=False, quiet_s=0)
     image = pair.copy.brokers()[0].controller.image
     assert [FORCED_EPOCH in image.config(ResourceType.TOPIC, name) for name in (TOPIC, "orders")] == [True, False]
+
+
+def test_an_announced_record_that_never_comes_leaves_no_lag(pair: Pair) -> None:
+    pair.start()
+    pair.write(0)
+    pair.mirror()
+    (mirror,) = pair.copy.brokers()[0].mirrors.running.values()
+    mirror.records.partitions[0].note_source_offset(2)  # as an unfinished selection of schemas does
+    pair.run(15_000)
+    assert (pair.report().lag, pair.report().lag_ms) == (0, 0)

@@ -9,14 +9,13 @@ copy that release 0.5 made is cleaned in the same way.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ErrorCode, some_of
-from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.mirrors.mirrored_topics import all_mirrors, name_prefix, promoted_topics, topics_of
 from moldau.core.metadata.mirrors.selected_schemas import selection_id
 from moldau.core.protocol.batch import RecordBatch
@@ -30,6 +29,7 @@ from moldau.core.protocol.mirrors import (
     SyncReport,
     is_excluded,
 )
+from moldau.core.protocol.stored import subjects
 from moldau.core.protocol.stored.schemas import SchemasRecord
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import EARLIEST, LATEST
@@ -38,6 +38,7 @@ from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
 from moldau.core.server.mirror.schemas.schema_log import CHECKPOINT_KEY, Entries, SchemaLog
 from moldau.core.server.mirror.schemas.selection import SchemaSelection, is_named_after_record
 from moldau.core.server.mirror.schemas.source_reader import SourcePartition, SourceReader
+from moldau.core.server.mirror.schemas.subject_report import report_subjects
 from moldau.core.server.mirror.schemas.usage_scan import UsageScan
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob, next_turn
@@ -64,7 +65,7 @@ class SchemaSync:
         env: NodeEnvironment,
         source: MirrorSource,
         target: MirroredPartition,
-        image: Callable[[], MetadataImage],
+        controller: QuorumController,
         throttle: ReplicationThrottle,
     ) -> None:
         self.target = target
@@ -72,15 +73,16 @@ class SchemaSync:
         self.job = SyncJob(source.name, self._run)
         self._env = env
         self._source = source
-        self._image = image
+        self._controller = controller
         self._throttle = throttle
         self._offered = SchemaLog()
         self._held = SchemaLog()
         self._scan: UsageScan | None = None
         self._checkpoint_due_ms = 0
         self._completed_check: str | None = None
-        self._decided_for: tuple[object, ...] = ()  # the inputs from which the next two fields were computed
+        self._decided_for: tuple[object, ...] = ()  # the inputs from which the next three fields were computed
         self._wanted: Entries = {}
+        self._subject_names: list[str] = []
         self._depends_on_records = False
 
     def _run(self) -> Steps[list[MirrorProblem]]:
@@ -108,6 +110,8 @@ class SchemaSync:
             obstacles = yield from self._scan_records(scan, check)
             self._decide(scan)
         has_written = self._write(stored, scan, may_remove=not obstacles)
+        # A promotion checks twice, so the controller copies the subjects' ACLs during the second check at the latest.
+        notes = yield from report_subjects(self._controller, self._source, self._subject_names)
         self.target.state = COPYING
         self.target.problem = ""
         is_complete = not (has_written or obstacles)
@@ -118,7 +122,7 @@ class SchemaSync:
             self._completed_check = check
             # A promotion may follow, and it would take a checkpoint for a late record.
             self._checkpoint_due_ms = self._env.clock.monotonic_ms() + CHECKPOINT_MS
-        return obstacles
+        return obstacles + notes
 
     def _read_held(self) -> Steps[bool]:
         """Replay the tenant's topic, and return whether all of it is committed."""
@@ -139,7 +143,10 @@ class SchemaSync:
                 f"cannot read {SCHEMAS_TOPIC} at the source: {error_name(topic.error_code)}",
                 code_of_error(topic.error_code),
             )
-        if topic.error_code or selection_id(self._image(), self.target.topic, topic.topic_id) != self.target.topic_id:
+        if (
+            topic.error_code
+            or selection_id(self._controller.image, self.target.topic, topic.topic_id) != self.target.topic_id
+        ):
             return False
         reader = SourceReader(self._env, self._source, [topic])
         end = (yield from reader.offsets(LATEST))[_SCHEMAS]
@@ -166,7 +173,7 @@ class SchemaSync:
     def _mirrors(self) -> dict[str, MirrorConfig]:
         """Return all mirrors from this source into this tenant. They share the tenant's `_schemas`."""
         own = self._source.config
-        mirrors = all_mirrors(self._image()).items()
+        mirrors = all_mirrors(self._controller.image).items()
         return {
             name: config
             for name, config in mirrors
@@ -175,7 +182,7 @@ class SchemaSync:
 
     def _decide(self, scan: UsageScan) -> None:
         """Compute the entries that the tenant should have, if anything has changed since the last time."""
-        image = self._image()
+        image = self._controller.image
         mirrors = self._mirrors()
         topics = {topic.name for name in mirrors for topic in topics_of(image, name)}
         topics.update(topic for name in mirrors for topic in promoted_topics(image, name))
@@ -185,6 +192,8 @@ class SchemaSync:
         if inputs != self._decided_for:
             self._decided_for = inputs
             self._wanted = selection.apply(self._offered.entries, self._held.entries)
+            protecting = {subjects.parse(key.name or "").topic for key in self._wanted if key.version}
+            self._subject_names = sorted(protecting - names)
             may_add = any(map(is_named_after_record, self._offered.entries.keys() - self._wanted.keys()))
             may_remove = any(key.version for key in self._held.entries.keys() - self._wanted.keys())
             self._depends_on_records = may_add or may_remove
@@ -194,7 +203,7 @@ class SchemaSync:
         names = [
             topic.name.removeprefix(name_prefix(config))
             for mirror, config in self._mirrors().items()
-            for topic in topics_of(self._image(), mirror)
+            for topic in topics_of(self._controller.image, mirror)
             if topic.name != self.target.topic and not is_excluded(config, topic.name)
         ]
         try:
