@@ -157,7 +157,7 @@ def test_a_signal_ends_the_wait_for_a_schema_and_a_single_run_does_not_wait(regi
 @pytest.mark.slow
 def test_a_query_uses_the_registry_and_the_programs_of_the_platform(registry, tmp_path, monkeypatch, capsys):
     addresses = {"registry": registry.url, "streams.totals": "http://127.0.0.1:1"}
-    monkeypatch.setattr(command, "platform_at", lambda _: SimpleNamespace(addresses=addresses))
+    monkeypatch.setattr(command, "platform_at", lambda _: SimpleNamespace(addresses=addresses, feeds_dir=""))
     with InProcessBroker(tmp_path / "data") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         schema_id = registry.register("bids-value", json.dumps(BID))
