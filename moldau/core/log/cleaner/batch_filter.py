@@ -151,7 +151,8 @@ def clean_batch(
         discard = marker_unused and expired
     else:
         discard = bool(attributes & TRANSACTIONAL) and transactions.batch(producer_id, header[BASE_OFFSET], last)
-    keep_header = last + 1 == rules.upto or _is_last_of_producer(header, rules.producers.get(producer_id))
+    has_state = _has_producer_state(header, rules.producers.get(producer_id), transactions)
+    keep_header = has_state or last + 1 == rules.upto
     if discard and not keep_header:
         return CleanedBatch(b"", NO_TIMESTAMP, 0, count)
     if discard:
@@ -198,8 +199,10 @@ def empty_batch(header: BatchHeader, base_timestamp: int = NO_TIMESTAMP) -> byte
     return _build_batch(header, b"", attributes, base_timestamp, header[MAX_TIMESTAMP], 0)
 
 
-def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool:
-    """Return whether this is its producer's latest batch.
+def _has_producer_state(
+    header: BatchHeader, newest: LastRecord | None, transactions: CleanedTransactionMetadata
+) -> bool:
+    """Return whether this is its producer's latest data batch, or else the marker that records its epoch.
 
     The header of that batch must be kept, because the broker needs it to validate the producer's next batch.
     """
@@ -207,7 +210,8 @@ def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool
         return False
     if newest.offset >= 0:
         return header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] == newest.offset
-    return bool(header[ATTRIBUTES] & CONTROL) and header[PRODUCER_EPOCH] == newest.epoch
+    is_of_epoch = bool(header[ATTRIBUTES] & CONTROL) and header[PRODUCER_EPOCH] == newest.epoch
+    return is_of_epoch and transactions.keeps_epoch(header[PRODUCER_ID])
 
 
 def _retained_records(

@@ -37,7 +37,7 @@ class CleanedTransactionMetadata:
     `kept` becomes the new transaction index. It lists the aborted transactions that still had batches in the log.
     """
 
-    __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept", "saw_abort")
+    __slots__ = ("_aborted", "_committed", "_epoch_kept", "_heap", "_open", "kept", "saw_abort")
 
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         """Prepare to track transactions while the log cleaner scans batches in offset order."""
@@ -47,6 +47,7 @@ class CleanedTransactionMetadata:
         self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}
         self._committed: set[int] = set()
         self._open: dict[int, int] = {}  # first offset by producer id
+        self._epoch_kept: set[int] = set()
         self.kept: list[AbortedTransaction] = []
         self.saw_abort = False
 
@@ -86,6 +87,12 @@ class CleanedTransactionMetadata:
                 return False
             return True
         return False
+
+    def keeps_epoch(self, producer_id: int) -> bool:
+        """Return whether a marker must stay to record its producer's epoch. One is enough, so only the first does."""
+        is_first = producer_id not in self._epoch_kept
+        self._epoch_kept.add(producer_id)
+        return is_first
 
     def _begin_up_to(self, offset: int) -> None:
         """Start tracking the aborted transactions that begin at or before `offset`."""

@@ -265,6 +265,14 @@ def test_the_last_marker_of_a_producer_is_kept() -> None:
     assert cleaned(left.data().tobytes(), {}, RULES).content == b"", "an emptied marker is not needed for itself"
 
 
+def test_a_producer_that_only_commits_offsets_keeps_one_expired_marker() -> None:
+    rules = RULES._replace(producers={7: LastRecord(-1, 3)}, now_ms=NOW + DAY)
+    expired = [cleaned(marker(offset, COMMIT), {}).content for offset in (13, 14, 15)]
+    expired[2] = cleaned(expired[2], {}, rules).content  # as an earlier release has left it
+    state = CleanedTransactionMetadata([])
+    assert [bool(cleaned(batch, {}, rules, state).content) for batch in expired] == [True, False, False]
+
+
 def test_an_expired_marker_stays_while_a_replica_is_out_of_sync() -> None:
     with_horizon = cleaned(marker(13, COMMIT), {}).content
     later = RULES._replace(now_ms=NOW + DAY)
