@@ -9,11 +9,12 @@ Moldau's client. A missing resource raises NotFound.
 from __future__ import annotations
 
 import time
+import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any, TypeVar
 
@@ -37,6 +38,7 @@ from confluent_kafka.admin import (
 )
 
 from moldau.client.admin.configs import mirrored_among
+from moldau.client.admin.metadata import topic_metadata
 from moldau.client.admin.propagation import retry_while
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
 from moldau.client.admin.topic_bounds import within_bound
@@ -70,6 +72,7 @@ from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
+from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicResult,
@@ -89,6 +92,7 @@ _NO_LEADER = frozenset({ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_
 _EARLIEST = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
 _LATEST = OffsetSpec.latest()  # type: ignore[no-untyped-call]
 
+_POLL_TIMEOUT_S = 2.0
 _URL_SAFE = str.maketrans("+/", "-_")
 
 
@@ -147,6 +151,26 @@ class Admin:
                     # is skipped instead.
                     raise
         return topics
+
+    def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
+        """Return the ids of topics, and omit or raise NotFound for a missing one. Only one thread may call this.
+
+        Use it for polling, because confluent-kafka leaks memory for each topic that it describes.
+        """
+        if can_log_in(self._connection.settings):
+            with suppress(MoldauError, OSError):  # librdkafka then tries the other brokers
+                if not self._brokers.any.is_reusable():
+                    self._brokers.close()
+                topics = topic_metadata(self._brokers, list(names)).topics
+                return {topic.name or "": uuid_text(topic.topic_id) for topic in topics if not topic.error_code}
+        return {topic.name: topic.id for topic in self.topics(names)}
+
+    @cached_property
+    def _brokers(self) -> BrokerPool:
+        """Connections with our own codec, which last as long as this client."""
+        brokers = BrokerPool(self._connection.with_timeout_at_most(_POLL_TIMEOUT_S))
+        weakref.finalize(self, brokers.close)
+        return brokers
 
     def partition_counts(self, names: Collection[str]) -> dict[str, int]:
         """Return the partition count of each topic. Omit topics that are missing, invalid or hidden by ACLs."""

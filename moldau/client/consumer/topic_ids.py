@@ -39,8 +39,8 @@ class TopicIdWatch:
         if not self.ids or self._clock() < self._due_s:
             return []
         try:
-            topics = self._cluster.topics(list(self.ids))
+            current = self._cluster.topic_ids(list(self.ids))
         except (NotFound, Unreachable, KafkaException):
-            topics = []  # leave these errors to the consumer; raising here would cause duplicate records
+            current = {}  # leave these errors to the consumer; raising here would cause duplicate records
         self._due_s = self._clock() + self._interval_s
-        return [topic.name for topic in topics if topic.id not in (self.ids[topic.name], _NO_ID)]
+        return [name for name, id in current.items() if id not in (self.ids[name], _NO_ID)]

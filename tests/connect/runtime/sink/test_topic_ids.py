@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
+from confluent_kafka import Uuid
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, SinkTopicRecreated
@@ -20,3 +23,12 @@ def test_a_topic_with_another_id_is_noticed(rig: ConnectRig) -> None:
     make_topic(rig.connection.bootstrap, "lines", 1)
     with pytest.raises(SinkTopicRecreated, match="lines was deleted and created again"):
         topics.check()
+
+
+def test_polling_the_ids_leaks_no_objects(rig: ConnectRig) -> None:
+    cluster = Admin(rig.connection)
+    expected = {"lines": cluster.topics(["lines"])[0].id}
+    before = sum(isinstance(item, Uuid) for item in gc.get_objects())
+    for _ in range(5):
+        assert cluster.topic_ids(["lines"]) == expected
+    assert sum(isinstance(item, Uuid) for item in gc.get_objects()) <= before
