@@ -52,7 +52,7 @@ COMMANDS = {
     "tenant": ("moldau.cli.security.tenant", "tenant", "Manage tenants: a virtual cluster for each team."),
     "role": ("moldau.cli.security.role", "role", "Grant, list and revoke roles: named sets of ACLs."),
     "acl": ("moldau.cli.security.acl", "acl", "List, create, delete, explain, import and export ACLs."),
-    "audit": ("moldau.cli.security.audit", "audit", "Verify an audit log."),
+    "audit": ("moldau.cli.security.audit", "audit", "Search and verify an audit log."),
     "cert": ("moldau.cli.security.cert", "cert", "Create TLS certificates for development and small sites."),
     "cluster": ("moldau.cli.cluster.cluster", "cluster", "Show and manage brokers, controllers, configs and features."),
     "reassign": ("moldau.cli.cluster.reassign", "reassign_group", "Reassign partitions to other brokers."),

@@ -27,7 +27,7 @@ DAY = click.DateTime(["%Y-%m-%d"])
 
 @click.group()
 def audit() -> None:
-    """Show and verify an audit log."""
+    """Search and verify an audit log."""
 
 
 class AuditHeadParam(click.ParamType):

@@ -124,10 +124,11 @@ class ClusterMonitor:
             sees_configs = may_see_mirrors(state, in_tenant=self._in_tenant)  # damage needs the same right
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
-                self._directories, self._remote_problems = _storage(brokers)
-                # Do not ask for the quorum as a tenant's user. The request would be denied and written to the audit
-                # log.
-                self._quorum = None if self._in_tenant else visible_quorum(partial(quorum_state, brokers))
+                # Send no request that would be denied and written to the audit log.
+                may_describe = is_authorized(state.operations, AclOperation.DESCRIBE)
+                self._directories, self._remote_problems = _storage(brokers) if may_describe else (None, ())
+                sees_quorum = may_describe and not self._in_tenant
+                self._quorum = visible_quorum(partial(quorum_state, brokers)) if sees_quorum else None
                 self._damaged = tuple(damaged_on(brokers)) if sees_configs else ()
             snapshot = ClusterSnapshot(
                 int(began_s * 1000),

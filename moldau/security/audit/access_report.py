@@ -105,6 +105,7 @@ class AccessReport:
         self._runs: dict[int, dict[str, _Run]] = {}  # by node id and run
         self._lost: dict[str, int] = {}  # the number of events that are missing before an event, by its id
         self._unreadable = 0
+        self._of_tenants: set[str] = set()  # accessed topics that have the same name after a tenant's prefix
 
     def add(self, line: bytes) -> None:
         """Take the next line of an audit log."""
@@ -131,6 +132,9 @@ class AccessReport:
                 f"No broker has logged the accesses to {self._topic}. Set moldau.audit.authorization=all, and check "
                 "that moldau.audit.authorization.topics matches the topic."
             ]
+        if self._of_tenants and not self._accesses:
+            names = ", ".join(sorted(self._of_tenants))
+            warnings.insert(0, f"A tenant's topic is named TENANT.TOPIC here. The log has accesses to {names}.")
         if lost := sum(self._lost.values()):
             warnings.append(f"Events that were dropped or are missing from the log: {lost}.")
         if self._unreadable:
@@ -152,6 +156,8 @@ class AccessReport:
         if kind == AuditEventType.ACCESS.value:
             if data.topic == self._topic and self._period.start <= event.time < self._period.end:
                 self._add_access((data.operation, data.principal or "", data.host), event.time)
+            elif data.topic.partition(".")[2] == self._topic:
+                self._of_tenants.add(data.topic)
         elif kind == AuditEventType.CLOSED.value:
             run.is_closed = True
         elif data.since and data.until and compile_java(data.topics).fullmatch(self._topic):

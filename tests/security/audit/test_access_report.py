@@ -66,6 +66,7 @@ def test_the_accesses_of_all_nodes_in_the_period_are_merged():
             "broker 1 from 03:00:00 to 06:00:00.",
             id="other-pattern",
         ),
+        pytest.param(lines([*intervals(0, 8), read(3, "ann", "red.orders")]), "accesses to red.orders.", id="tenant"),
         pytest.param([], "moldau.audit.authorization=all", id="never"),
         pytest.param(lines([*intervals(0, 8), (3, "lost", {"events": 7})]) * 2, "log: 7.", id="dropped"),
         pytest.param(lines(intervals(0, 4)) + lines(intervals(0, 8))[6:], "log: 2.", id="removed"),

@@ -35,6 +35,9 @@ def copied_acl_id(mirror: str, config: MirrorConfig, acl: AclBinding) -> bytes:
     return hashlib.sha256(json.dumps([mirror, config.created_ms, *acl]).encode()).digest()[:UUID_SIZE]
 
 
+_LISTED_ACLS = 20  # in each note
+
+
 class AclSync:
     """Compares the ACLs of a mirror's source with this cluster's ACLs. `notes` collects messages for the operator."""
 
@@ -124,7 +127,10 @@ class AclSync:
         return grants + names.denials([*grants, *(acl for acl in copied if not _denies(acl))])
 
     def _note_omissions(self, omitted: set[AclBinding], users: set[str]) -> None:
-        """List the ACLs that are not copied as they are. Those that the topics' users may miss come first."""
+        """List the ACLs that are not copied as they are. Denials come first, so that no list cuts them off."""
+        denials = {acl for acl in omitted if _denies(acl)}
+        self._note("these denials are not copied in full; add them before you add any of the next ACLs", denials)
+        omitted -= denials
         own = {acl for acl in omitted if acl.principal in users or acl.principal.endswith(ANY_NAME)}
         broad = {acl for acl in omitted if self._matching_topics(acl)}
         text = "these ACLs are copied only for existing names, so add ACLs for topics that you create here"
@@ -208,7 +214,7 @@ class AclSync:
 
     def _note(self, text: str, acls: Iterable[AclBinding]) -> None:
         if lines := sorted(map(format_acl, acls)):
-            self.notes.append(MirrorProblem(f"{text}: {some_of(lines)}", is_note=True))
+            self.notes.append(MirrorProblem(f"{text}: {some_of(lines, _LISTED_ACLS)}", is_note=True))
 
 
 def _denies(acl: AclBinding) -> bool:
