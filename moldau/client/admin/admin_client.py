@@ -38,7 +38,7 @@ from confluent_kafka.admin import (
 )
 
 from moldau.client.admin.configs import mirrored_among
-from moldau.client.admin.metadata import topic_metadata
+from moldau.client.admin.metadata import described_topics, topic_metadata
 from moldau.client.admin.propagation import retry_while
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
 from moldau.client.admin.topic_bounds import within_bound
@@ -72,7 +72,6 @@ from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
-from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicResult,
@@ -152,8 +151,8 @@ class Admin:
                     raise
         return topics
 
-    def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
-        """Return the ids of topics, and omit or raise NotFound for a missing one. Only one thread may call this.
+    def poll_topics(self, names: Sequence[str]) -> Sequence[TopicDescription]:
+        """Describe topics, and omit those that are missing or hidden. Only one thread may call this.
 
         Use it for polling, because confluent-kafka leaks memory for each topic that it describes.
         """
@@ -161,9 +160,8 @@ class Admin:
             with suppress(MoldauError, OSError):  # librdkafka then tries the other brokers
                 if not self._brokers.any.is_reusable():
                     self._brokers.close()
-                topics = topic_metadata(self._brokers, list(names)).topics
-                return {topic.name or "": uuid_text(topic.topic_id) for topic in topics if not topic.error_code}
-        return {topic.name: topic.id for topic in self.topics(names)}
+                return described_topics(topic_metadata(self._brokers, list(names)))
+        return self._describe_usable(names)
 
     @cached_property
     def _brokers(self) -> BrokerPool:
@@ -174,13 +172,16 @@ class Admin:
 
     def partition_counts(self, names: Collection[str]) -> dict[str, int]:
         """Return the partition count of each topic. Omit topics that are missing, invalid or hidden by ACLs."""
+        return {topic.name: len(topic.partitions) for topic in self._describe_usable(names)}
+
+    def _describe_usable(self, names: Collection[str]) -> list[TopicDescription]:
         unusable = (*UNKNOWN_TOPIC, ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_TOPIC_EXCEPTION)
-        counts = {}
+        topics = []
         futures = self._admin.describe_topics(TopicCollection(list(names)), request_timeout=self._timeout_s)
-        for name, future in futures.items():
+        for future in futures.values():
             with suppress_codes(KafkaException, *unusable):
-                counts[name] = len(self._result(future).partitions)
-        return counts
+                topics.append(_topic(self._result(future)))
+        return topics
 
     def has_topic(self, name: str) -> bool:
         try:

@@ -80,7 +80,7 @@ def cluster_state(brokers: BrokerPool) -> ClusterState:
         metadata.cluster_id or "",
         metadata.controller_id,
         tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
-        _topics(metadata),
+        described_topics(metadata),
         frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
         cluster.cluster_authorized_operations,
     )
@@ -88,7 +88,7 @@ def cluster_state(brokers: BrokerPool) -> ClusterState:
 
 def all_topics(brokers: BrokerPool) -> dict[str, TopicDescription]:
     """Return every topic that the user may describe, sorted by name."""
-    return {topic.name: topic for topic in _topics(topic_metadata(brokers, None))}
+    return {topic.name: topic for topic in described_topics(topic_metadata(brokers, None))}
 
 
 def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
@@ -98,7 +98,7 @@ def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
     if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
         raise NotFound(f"topic {name} does not exist")
     raise_for_error(code, resource=f"topic {name}")
-    return _topics(metadata)[0]
+    return described_topics(metadata)[0]
 
 
 def cluster_operations(brokers: BrokerPool) -> frozenset[str]:
@@ -119,7 +119,7 @@ def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeCl
     return checked(brokers.any.ask(request, DescribeClusterResponse))
 
 
-def _topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:
+def described_topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:
     """Return the topics of a Metadata response, sorted by name. Skip those that could not be described."""
     return tuple(
         TopicDescription(

@@ -39,8 +39,8 @@ class TopicIdWatch:
         if not self.ids or self._clock() < self._due_s:
             return []
         try:
-            current = self._cluster.topic_ids(list(self.ids))
+            topics = self._cluster.poll_topics(list(self.ids))
         except (NotFound, Unreachable, KafkaException):
-            current = {}  # leave these errors to the consumer; raising here would cause duplicate records
+            topics = []  # leave these errors to the consumer; raising here would cause duplicate records
         self._due_s = self._clock() + self._interval_s
-        return [name for name, id in current.items() if id not in (self.ids[name], _NO_ID)]
+        return [topic.name for topic in topics if topic.id not in (self.ids[topic.name], _NO_ID)]

@@ -61,7 +61,8 @@ class WorkerDestinations(TopicRoutes, Destinations):
             return False
         counts = {}
         with suppress(KafkaException):  # ignore the error, because the producer reports outages
-            counts, self._has_written = self._cluster.partition_counts(self._counts), False
+            counts = {topic.name: len(topic.partitions) for topic in self._cluster.poll_topics(list(self._counts))}
+            self._has_written = False
         self._check_due_s = time.monotonic() + _CHECK_S
         return any(count > self._counts[topic] for topic, count in counts.items())
 

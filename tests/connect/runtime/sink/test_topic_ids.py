@@ -27,8 +27,8 @@ def test_a_topic_with_another_id_is_noticed(rig: ConnectRig) -> None:
 
 def test_polling_the_ids_leaks_no_objects(rig: ConnectRig) -> None:
     cluster = Admin(rig.connection)
-    expected = {"lines": cluster.topics(["lines"])[0].id}
+    expected = [cluster.topics(["lines"])[0].id]
     before = sum(isinstance(item, Uuid) for item in gc.get_objects())
     for _ in range(5):
-        assert cluster.topic_ids(["lines"]) == expected
+        assert [topic.id for topic in cluster.poll_topics(["lines", "missing"])] == expected
     assert sum(isinstance(item, Uuid) for item in gc.get_objects()) <= before

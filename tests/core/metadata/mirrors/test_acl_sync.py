@@ -117,6 +117,14 @@ def test_a_grant_that_outlives_its_original_keeps_its_denials():
     assert seen_by_tenant(synced(image, HR, denial)) == set(parse(HR_READS + HR_PREFIX + denial))
 
 
+def test_an_omitted_denial_is_listed_before_any_number_of_grants():
+    sync = AclSync(with_subject(), "old", HR, {}, {})
+    source = [f"allow User:u{number} read on topic *" for number in range(30)]
+    source.append("deny User:u0 read on topic prefixed keys")
+    sync.steps(parse("\n".join(source)), lambda _: False, allows_everyone=False)
+    assert sync.notes[0].text.endswith("on topic prefixed t.keys")
+
+
 def test_narrowed_and_omitted_acls_are_listed():
     sync = AclSync(with_subject(), "old", HR, {}, {})
     source = "allow User:hr all on topic prefixed h\nallow User:hr create on cluster\nallow User:bo read on group g"
