@@ -277,6 +277,7 @@ class Database:
             finally:
                 ended.set()
                 watcher.join()
+                run.release_readers()
 
     def _watch(self, run: QueryRun, ended: threading.Event) -> None:
         """Interrupt DuckDB when the query is cancelled or times out.

@@ -87,6 +87,10 @@ class QueryRun(ScanReport):
         )
         return self._logs.setdefault(name, log)
 
+    def release_readers(self) -> None:
+        """Forget the readers of the topics. They refer to this object, so only a garbage collection would free it."""
+        self._logs.clear()
+
     def _snapshot(self, name: str, listed: Sequence[MetadataResponseTopic]) -> TopicSnapshot:
         """Return a topic's offset snapshot, taking it if needed. Warn if it may be inconsistent."""
         topics = self.snapshots.topics

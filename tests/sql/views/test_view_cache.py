@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import random
 import uuid
@@ -21,6 +22,7 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.client.views.store import read_declarations
 from moldau.core.protocol.batch import Record, build_batch
+from moldau.sql.run import QueryRun
 from moldau.sql.topics.snapshots import _Partitions
 from moldau.sql.views import cache, cached_rows
 from moldau.sql.views.rows import ViewRows
@@ -241,3 +243,16 @@ def test_a_query_of_cached_rows_is_in_the_audit_log(tmp_path) -> None:
             audited.next_interval()
             assert database.query('FROM "topic-1"').records_read < 3
         assert audited.users("read", "red.topic-1") == ["red/admin"] * 2
+
+
+def test_finished_queries_are_freed_without_a_garbage_collection(views):
+    topic = views.view(3)
+    gc.disable()
+    try:
+        views.values(topic)
+        before = sum(type(item) is QueryRun for item in gc.get_objects())
+        for _ in range(5):
+            views.values(topic)
+        assert sum(type(item) is QueryRun for item in gc.get_objects()) <= before
+    finally:
+        gc.enable()

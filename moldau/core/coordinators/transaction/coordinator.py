@@ -269,22 +269,23 @@ class TransactionCoordinator:
             return first
         result: Pending[T | ErrorCode] = Pending()
         deadline_ms = self._clock.monotonic_ms() + MARKERS_WAIT_MS
+        when_complete(first, partial(self._answer_or_wait, name, ask, deadline_ms, result))
+        return result
 
-        def answered(answer: T | ErrorCode) -> None:
-            waits = answer is ErrorCode.CONCURRENT_TRANSACTIONS and self._markers.wait(
-                name, MarkerWaiter(deadline_ms, again)
-            )
-            if not waits:
-                result.complete(answer)
+    def _answer_or_wait(
+        self, name: str, ask: Callable[[], CoordinatorReply[Any]], deadline_ms: int, result: Pending[Any], answer: Any
+    ) -> None:
+        """Complete `result` with the answer, or ask again after the markers. Two closures would form a cycle."""
 
         def again(ended: bool) -> None:
             if ended:
-                when_complete(ask(), answered)
+                when_complete(ask(), partial(self._answer_or_wait, name, ask, deadline_ms, result))
             else:
                 result.complete(ErrorCode.CONCURRENT_TRANSACTIONS)
 
-        when_complete(first, answered)
-        return result
+        is_blocked = answer is ErrorCode.CONCURRENT_TRANSACTIONS
+        if not (is_blocked and self._markers.wait(name, MarkerWaiter(deadline_ms, again))):
+            result.complete(answer)
 
     def _with_id(self, ask: Callable[[int], CoordinatorReply[Any]]) -> CoordinatorReply[Any]:
         """Run the request `ask`. If a new producer id is needed, allocate the id and repeat the request."""
