@@ -34,7 +34,8 @@ from moldau.eventstore.writing.deletion import delete_stream
 from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.stream_writer import StreamWriter
 from moldau.eventstore.writing.transaction_runner import TransactionFunction, TransactionRun, require_no_transaction
-from moldau.worker.tracing import Tracer, ambient_tracer
+from moldau.worker.tracing import Tracer
+from moldau.worker.tracing_setup import ambient_tracer
 
 DEFAULT_SERVER = "localhost:9092"
 

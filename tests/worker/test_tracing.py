@@ -11,7 +11,8 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.worker.tracing import Tracer, TracingNotInstalled, tracer_from_environment
+from moldau.worker.tracing import Tracer
+from moldau.worker.tracing_setup import TracingNotInstalled, tracer_from_environment
 
 FIRST = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 SECOND = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-00"
@@ -55,7 +56,7 @@ def test_tracing_is_off_unless_it_is_configured(monkeypatch: pytest.MonkeyPatch)
 
 def test_a_process_prints_its_spans() -> None:
     program = """
-from moldau.worker.tracing import tracer_from_environment as tracer_of
+from moldau.worker.tracing_setup import tracer_from_environment as tracer_of
 tracer = tracer_of("top-pages")
 tracer.start("process views", []).end()
 tracer.close()
@@ -68,7 +69,7 @@ tracer.close()
 def test_a_library_uses_the_tracer_of_its_program() -> None:
     program = """
 import sys
-from moldau.worker.tracing import ambient_tracer
+from moldau.worker.tracing_setup import ambient_tracer
 assert ambient_tracer() is None and "opentelemetry" not in sys.modules
 from opentelemetry import trace
 assert ambient_tracer() is None

@@ -26,7 +26,7 @@ from moldau.eventstore import EventsLost, Progress, Projection
 from moldau.eventstore.projections.projection_status import ProjectionStatus
 from moldau.worker.failures import LastFailure, caused_by, record_of
 from moldau.worker.listener import ListenerSecurity, open_listener
-from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.tracing_setup import tracer_from_environment
 
 PROGRESS_EVERY_S = 5.0
 

@@ -23,7 +23,7 @@ from moldau.eventstore.subscriptions.overview import parked_events, request_park
 from moldau.eventstore.subscriptions.parking import Request
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
-from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.tracing_setup import tracer_from_environment
 
 
 def find_subscription(name: str) -> Subscription | ProcessManager[Any]:

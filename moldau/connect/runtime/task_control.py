@@ -18,7 +18,7 @@ from moldau.connect.runtime.tasks import WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.backoff import Backoff
 from moldau.worker.liveness import silence_watch
-from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.tracing_setup import tracer_from_environment
 
 logger = logging.getLogger("moldau.connect")
 

@@ -25,7 +25,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.streams.errors import TaskFailed
 from moldau.streams.faust_apps.status import FaustStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
-from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.tracing_setup import tracer_from_environment
 from moldau.worker.user_code import describe_user_error
 
 # Prefixes of the accepted client settings. A setting is accepted if Faust has an equivalent, or if every `Connection`

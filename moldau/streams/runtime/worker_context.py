@@ -15,7 +15,7 @@ from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.worker.shutdown import ShutdownFlag
-from moldau.worker.tracing import tracer_from_environment
+from moldau.worker.tracing_setup import tracer_from_environment
 
 # A new librdkafka client waits half of this time between its bootstrap connection and the next one. The default is 100.
 _QUICK_CONNECT = {"reconnect.backoff.ms": "20"}
