@@ -165,6 +165,7 @@ nav:
           - Platform file: reference/platform.md
           - Broker and topic settings: reference/config.md
           - Metrics: reference/metrics.md
+          - OpenTelemetry settings: reference/opentelemetry.md
           - Apply: reference/apply.md
           - Operations: reference/operations.md
           - Mirrors: reference/mirrors.md

@@ -59,8 +59,9 @@ class Tracer:
         return Span(self.opentelemetry_tracer.start_span(name, context=parent, links=links, attributes=named))
 
     def close(self) -> None:
-        """Export the remaining spans."""
-        self._provider.shutdown()
+        """Export the remaining spans. The provider stays open, because the whole process shares it."""
+        if flush := getattr(self._provider, "force_flush", None):  # only the SDK's providers have this method
+            flush()
 
 
 def _context(header: str | bytes | None) -> Any:
