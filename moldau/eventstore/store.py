@@ -29,7 +29,7 @@ from moldau.eventstore.privacy.setup import privacy_for
 from moldau.eventstore.records import Appended, Batch, Committed, Deletion, Recorded
 from moldau.eventstore.recovery import require_recovered
 from moldau.eventstore.states.loader import StateLoader
-from moldau.eventstore.writing.arguments import check_append, checked_id, text_of, writable_stream
+from moldau.eventstore.writing.arguments import check_append, check_expected, checked_id, text_of, writable_stream
 from moldau.eventstore.writing.deletion import delete_stream
 from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.stream_writer import StreamWriter
@@ -267,18 +267,21 @@ class Store:
         stream: str | UUID,
         command: C,
         *,
+        expected: int | None = None,
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
         """Load a stream's state, decide a command on it, and append the resulting events.
 
-        If another writer appends first, the command is decided again on the new state. An exception from the decider's
-        `decide` or `evolve` reaches the caller, and nothing is appended.
+        If another writer appends first, the command is decided again on the new state, unless `expected` is given. An
+        exception from the decider's `decide` or `evolve` reaches the caller, and nothing is appended.
 
         Args:
             decider: The functions that build the state and decide the command.
             stream: The name of the stream.
             command: The command, which is passed to `decide`.
+            expected: The version that the stream must have: 0 for a new stream, or None for any version. It is checked
+                before the command is decided. A repeated `id` returns the first result without this check.
             id: An id that makes the call idempotent. Another command for this stream with the same id
                 is not decided, and returns the first result. A command that raised an exception is not remembered.
             metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
@@ -288,12 +291,14 @@ class Store:
             The stream's version and the position after the command, even if it produced no events.
 
         Raises:
-            Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
+            Conflict: The stream's version is not `expected`, or other writers kept changing the stream for
+                `conflict_timeout` seconds. Nothing was appended.
             InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            ValueError: The stream name, `expected` or `id` is not valid.
 
         Example:
             >>> async def main():
@@ -305,8 +310,9 @@ class Store:
             (10, 1)
         """
         stream, id = writable_stream(stream), checked_id(id)
+        check_expected(expected)
         self._require_writable()
-        return await self._writer.handle(decider, stream, command, id, encode_metadata(metadata))
+        return await self._writer.handle(decider, stream, command, expected, id, encode_metadata(metadata))
 
     async def atomically(
         self, function: TransactionFunction, *, id: str | UUID | None = None, metadata: Mapping[str, Any] | None = None
@@ -390,7 +396,7 @@ class Store:
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call.
         """
         stream, parts = writable_stream(stream), self.parts
-        check_append(1, expected)
+        check_expected(expected)
         self._require_writable()
         kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
         async with self._writer.queues.take(list_name(parts.log.partition_of(stream))):

@@ -288,18 +288,21 @@ class SyncStore:
         stream: str | UUID,
         command: C,
         *,
+        expected: int | None = None,
         id: str | UUID | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Appended:
         """Load a stream's state, decide a command on it, and append the resulting events.
 
-        If another writer appends first, the command is decided again on the new state. An exception from the decider's
-        `decide` or `evolve` reaches the caller, and nothing is appended.
+        If another writer appends first, the command is decided again on the new state, unless `expected` is given. An
+        exception from the decider's `decide` or `evolve` reaches the caller, and nothing is appended.
 
         Args:
             decider: The functions that build the state and decide the command.
             stream: The name of the stream.
             command: The command, which is passed to `decide`.
+            expected: The version that the stream must have: 0 for a new stream, or None for any version. It is checked
+                before the command is decided. A repeated `id` returns the first result without this check.
             id: An id that makes the call idempotent. Another command for this stream with the same id
                 is not decided, and returns the first result. A command that raised an exception is not remembered.
             metadata: Values that are stored as JSON with each event, in addition to those of `event_context`. They are
@@ -309,14 +312,18 @@ class SyncStore:
             The stream's version and the position after the command, even if it produced no events.
 
         Raises:
-            Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
+            Conflict: The stream's version is not `expected`, or other writers kept changing the stream for
+                `conflict_timeout` seconds. Nothing was appended.
             InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
+            ValueError: The stream name, `expected` or `id` is not valid.
         """
-        return self.run(lambda store: store.handle(decider, stream, command, id=id, metadata=metadata))
+        return self.run(
+            lambda store: store.handle(decider, stream, command, expected=expected, id=id, metadata=metadata)
+        )
 
     def atomically(
         self,
@@ -616,7 +623,13 @@ class SyncTransaction:
         return self._run(lambda: self._transaction.load(decider, stream))
 
     def handle(
-        self, decider: Decider[C, S], stream: str | UUID, command: C, *, metadata: Mapping[str, Any] | None = None
+        self,
+        decider: Decider[C, S],
+        stream: str | UUID,
+        command: C,
+        *,
+        expected: int | None = None,
+        metadata: Mapping[str, Any] | None = None,
     ) -> int:
         """Decide a command on a stream's state, and add the resulting events to the transaction.
 
@@ -626,6 +639,7 @@ class SyncTransaction:
             decider: The functions that build the state and decide the command.
             stream: The name of the stream.
             command: The command, which is passed to `decide`.
+            expected: The version that the stream must have, including this transaction's events, or None for any.
             metadata: Values that are stored as JSON with these events, in addition to the transaction's.
 
         Returns:
@@ -633,8 +647,11 @@ class SyncTransaction:
 
         Raises:
             InvalidEvent: An event would change when stored, or the metadata is not JSON.
+            Conflict: The stream's version is not `expected`. The command was not decided.
         """
-        return self._run(lambda: self._transaction.handle(decider, stream, command, metadata=metadata))
+        return self._run(
+            lambda: self._transaction.handle(decider, stream, command, expected=expected, metadata=metadata)
+        )
 
     def append(
         self,

@@ -7,6 +7,7 @@ import os
 from uuid import UUID
 
 from moldau.core.protocol.event_records import ID_BYTES_MAX, RECEIPT_PREFIX
+from moldau.eventstore.errors import Conflict
 from moldau.eventstore.events.personal import FORGOTTEN_TYPE
 
 _VERSION_LIMIT = 10**17
@@ -46,8 +47,19 @@ def checked_id(id: object) -> str:
 def check_append(count: int, expected: int | None) -> None:
     if not count:
         raise ValueError("append: at least one event is required")
+    check_expected(expected)
+
+
+def check_expected(expected: object) -> None:
+    """Raise ValueError unless `expected` is a version or None."""
     if expected is not None and (type(expected) is not int or not 0 <= expected < _VERSION_LIMIT):
-        raise ValueError("append: `expected` must be a version of 0 or more, or None")
+        raise ValueError(f"`expected` must be a version of 0 or more, or None, not {expected!r}")
+
+
+def require_version(stream: str, expected: int | None, actual: int) -> None:
+    """Raise Conflict if the caller expects a version, and the stream has another one."""
+    if expected is not None and expected != actual:
+        raise Conflict(stream, expected, actual)
 
 
 def new_id() -> str:

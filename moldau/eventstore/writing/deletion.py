@@ -21,7 +21,7 @@ from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.logs.deletions import DIGESTS_MAX, list_entry, list_name
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamPage, StreamQuery, StreamWrite
 from moldau.eventstore.positions import Anchor
-from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.arguments import new_id, require_version
 from moldau.eventstore.writing.retries import ConflictRetries
 
 
@@ -61,8 +61,7 @@ async def delete_stream(
         page, head = await log.read_streams([StreamQuery(stream, summary.version), listed])
         if page.version == DELETED_VERSION:
             return page.end_offset
-        if expected not in (None, page.version):
-            raise Conflict(stream, expected or 0, page.version)
+        require_version(stream, expected, page.version)
         if page.history != summary.history:
             summary = _Summary(page.history)
             continue

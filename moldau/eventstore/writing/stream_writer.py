@@ -21,7 +21,7 @@ from moldau.eventstore.logs.outages import HistoryChanged
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.records import Appended
 from moldau.eventstore.states.loader import LoadedState, StateLoader, evolve
-from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.arguments import new_id, require_version
 from moldau.eventstore.writing.receipts import receipt_write, versions_in
 from moldau.eventstore.writing.retries import ConflictRetries
 from moldau.eventstore.writing.transaction_cache import TransactionCache
@@ -79,22 +79,38 @@ class StreamWriter:
                 except Conflict as conflict:
                     await retries.pause(conflict)
 
-    async def handle(self, decider: Decider[Any, Any], stream: str, command: Any, id: str, metadata: bytes) -> Appended:
+    async def handle(
+        self, decider: Decider[Any, Any], stream: str, command: Any, expected: int | None, id: str, metadata: bytes
+    ) -> Appended:
+        """Decide a command and append its events, with retries after conflicts.
+
+        A conflict is retried even with `expected`, because the other write may be this same command. The next attempt
+        then finds its id.
+        """
         write_id, retries = id or new_id(), ConflictRetries(self.conflict_timeout_s)
         async with self.queues.take(stream):
             while True:
-                outcome = await self._try_command(decider, stream, command, id, write_id, metadata)
+                outcome = await self._try_command(decider, stream, command, expected, id, write_id, metadata)
                 if not isinstance(outcome, Conflict):
                     return outcome
+                if expected is not None and isinstance(outcome, HistoryChanged):
+                    raise outcome  # The same version may now stand for events that the caller has never seen.
                 await retries.pause(outcome)
 
     async def _try_command(
-        self, decider: Decider[Any, Any], stream: str, command: Any, id: str, write_id: str, metadata: bytes
+        self,
+        decider: Decider[Any, Any],
+        stream: str,
+        command: Any,
+        expected: int | None,
+        id: str,
+        write_id: str,
+        metadata: bytes,
     ) -> Appended | Conflict:
         """Make one attempt at a command: load the state, decide, and append the events.
 
-        If the append conflicts with another write, return the Conflict, so that the caller retries. A Conflict that the
-        user's `decide` function raises is propagated, and is not retried.
+        If the append conflicts with another write, return the Conflict, so that the caller retries. A Conflict with
+        `expected`, or from the user's `decide` function, is raised and is not retried.
         """
         parts = self.parts
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
@@ -103,6 +119,7 @@ class StreamWriter:
             return self._earlier(stream, loaded.page.found, id)
         if id and (stored := loaded.others[0]).version:
             return self._earlier(stream, IdMatch(versions_in(stored)[stream], stored.events[0].offset), id)
+        require_version(stream, expected, loaded.version)
         events, state = await decide(parts, decider, stream, command, loaded.state, loaded.rebuild, metadata)
         if loaded.page.history != parts.log.history:
             return HistoryChanged(stream, loaded.version)

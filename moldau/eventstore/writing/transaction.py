@@ -11,12 +11,12 @@ from uuid import UUID
 
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.decider import Decider
-from moldau.eventstore.errors import Conflict, StreamDeleted
+from moldau.eventstore.errors import StreamDeleted
 from moldau.eventstore.events.metadata import encode_metadata
 from moldau.eventstore.logs.log import EncodedEvent, StoredEvent, StreamQuery
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.states.loader import StateLoader, evolve
-from moldau.eventstore.writing.arguments import check_append, text_of, writable_stream
+from moldau.eventstore.writing.arguments import check_append, check_expected, require_version, text_of, writable_stream
 from moldau.eventstore.writing.stream_writer import decide
 from moldau.eventstore.writing.transaction_cache import Guess, TransactionCache
 
@@ -83,7 +83,13 @@ class Transaction:
             return state, touched.version + len(touched.events)
 
     async def handle(
-        self, decider: Decider[C, S], stream: str | UUID, command: C, *, metadata: Mapping[str, Any] | None = None
+        self,
+        decider: Decider[C, S],
+        stream: str | UUID,
+        command: C,
+        *,
+        expected: int | None = None,
+        metadata: Mapping[str, Any] | None = None,
     ) -> int:
         """Decide a command on a stream's state, and add the resulting events to the transaction.
 
@@ -93,6 +99,7 @@ class Transaction:
             decider: The functions that build the state and decide the command.
             stream: The name of the stream.
             command: The command, which is passed to `decide`.
+            expected: The version that the stream must have, including this transaction's events, or None for any.
             metadata: Values that are stored as JSON with these events, in addition to the transaction's.
 
         Returns:
@@ -100,10 +107,13 @@ class Transaction:
 
         Raises:
             InvalidEvent: An event would change when stored, or the metadata is not JSON.
+            Conflict: The stream's version is not `expected`. The command was not decided.
         """
         stream, stored_metadata = writable_stream(stream), self._stored(metadata)
+        check_expected(expected)
         async with self._lock(stream):
             touched, state, rebuild = await self._state(decider, stream)
+            require_version(stream, expected, touched.version + len(touched.events))
             events, state = await decide(self._parts, decider, stream, command, state, rebuild, stored_metadata)
             if events:
                 touched.result = decider, state
@@ -143,9 +153,7 @@ class Transaction:
                 if head.version == DELETED_VERSION:
                     raise StreamDeleted(stream)
                 touched = self._touched[stream] = TouchedStream(head.version)
-            version = touched.version + len(touched.events)
-            if expected not in (None, version):
-                raise Conflict(stream, expected or 0, version)
+            require_version(stream, expected, touched.version + len(touched.events))
             touched.result = None
             return self._add(touched, encoded)
 
