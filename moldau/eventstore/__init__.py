@@ -48,6 +48,7 @@ from moldau.eventstore.events.personal import Forgotten, Personal
 from moldau.eventstore.events.value_codecs import register_codec
 from moldau.eventstore.logs.memory_log import MemoryLog
 from moldau.eventstore.positions import Position
+from moldau.eventstore.projections.current_states.state_projection import StateProjection
 from moldau.eventstore.projections.parked_event import ParkedEvent
 from moldau.eventstore.projections.progress import Progress
 from moldau.eventstore.projections.projection import Projection
@@ -96,6 +97,7 @@ __all__ = [
     "Rejection",
     "Sent",
     "Snapshots",
+    "StateProjection",
     "Store",
     "StoreError",
     "StreamCorrupt",

@@ -56,18 +56,21 @@ class Decider(Generic[C, S]):
         if not isinstance(self.snapshots, Snapshots | None):
             raise TypeError("snapshots must be a Snapshots object, such as Snapshots('account', Account, every=100)")
 
+    def _declared_states(self) -> list[Any]:
+        """Return the declarations of the state's type, the most reliable first. Some may be empty or unresolved."""
+        return [
+            *get_args(getattr(self, "__orig_class__", None))[1:],
+            self.snapshots and self.snapshots.state,
+            annotation_of(self.evolve, 0),
+            annotation_of(self.evolve),
+            annotation_of(self.decide, 1),
+            annotation_of(self.initial),
+        ]
+
     @cached_property
     def _none_is_state(self) -> bool:
         """Whether None is a valid state, according to the declared types or the initial state."""
-        declared = [
-            *get_args(getattr(self, "__orig_class__", None))[1:],
-            self.snapshots and self.snapshots.state,
-            annotation_of(self.initial),
-            annotation_of(self.decide, 1),
-            annotation_of(self.evolve, 0),
-            annotation_of(self.evolve),
-        ]
-        return any(map(is_optional, declared)) or self.initial() is None
+        return any(map(is_optional, self._declared_states())) or self.initial() is None
 
 
 def _set_attribute(decider: Decider[Any, Any], name: str, value: Any) -> None:

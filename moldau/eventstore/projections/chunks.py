@@ -9,6 +9,8 @@ from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
+from moldau.eventstore.events.deleted import Deleted
+from moldau.eventstore.events.personal import Forgotten
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Batch, Recorded
@@ -53,6 +55,22 @@ class Chunk(NamedTuple):
             yield Chunk(self.records[start : index + 1], events[-1].position, self.traces, self.fetched)
             start = index + 1
         yield self._replace(records=self.records[start:])
+
+
+def as_events(records: Sequence[Record]) -> list[Recorded]:
+    """Wrap each record in one `Recorded`, whose `event` is the `Record`. `Deleted` and `Forgotten` stay as they are.
+
+    A handler thus sees every version of a stream, even if its type is unknown or an upcaster has dropped it.
+    """
+    wrapped: list[Recorded] = []
+    for record in records:
+        stored, events = record
+        if events and isinstance(events[0].event, Deleted | Forgotten):
+            wrapped += events
+        else:
+            position = events[-1].position if events else Position(())
+            wrapped.append(Recorded(record, stored.stream, stored.version, stored.time_ms, stored.id, position))
+    return wrapped
 
 
 async def transactions(batches: AsyncGenerator[Batch], size: int) -> AsyncGenerator[list[Chunk]]:

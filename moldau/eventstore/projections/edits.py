@@ -30,7 +30,7 @@ class ViewCode:
     The fingerprints are computed at startup, because they include global values that a handler could change later.
 
     Each fingerprint has a key, which is stored and appears in messages: `table NAME`, `handler of TYPE` or `upcaster of
-    TYPE`.
+    TYPE`. If the handlers declare fingerprints, these replace the keys `handler of TYPE`.
     """
 
     def __init__(
@@ -38,10 +38,12 @@ class ViewCode:
     ) -> None:
         """Compute fingerprints of a view's tables, handlers and upcasters, so that edits can be detected."""
         self.tables = {f"table {table.name}": _table_fingerprint(table) for table in tables}
-        self._current = self.tables | {f"upcaster of {name}": _fingerprint(f) for name, f in codec.upcast.items()}
+        self._current = self.tables | {f"upcaster of {name}": short_fingerprint(f) for name, f in codec.upcast.items()}
+        self._declared = handlers.fingerprints
+        self._current |= self._declared
         for kind, name in names.items():
-            if handler := handlers.of(kind):
-                self._current[f"handler of {name}"] = _fingerprint(handler.function, kind)
+            if not self._declared and (handler := handlers.of(kind)):
+                self._current[f"handler of {name}"] = short_fingerprint(handler.function, kind)
 
     def note_applied(self, source: Source, name: str, decoded: str) -> None:
         """Record the fingerprints of the code that has applied an event.
@@ -69,11 +71,13 @@ class ViewCode:
 
         `name` is the event's stored type, and `decoded` is its type after upcasting.
         """
-        keys = [f"handler of {decoded}", *([f"upcaster of {name}"] if name != decoded else [])]
+        keys = list(self._declared) or [f"handler of {decoded}"]
+        if name != decoded:
+            keys.append(f"upcaster of {name}")
         return {key: self._current.get(key, "") for key in keys}
 
 
-def _fingerprint(code: object, *takes: type) -> str:
+def short_fingerprint(code: object, *takes: type) -> str:
     """Return a short fingerprint of a function or value. If that fails, warn and return an empty string."""
     try:
         return function_fingerprint(code, takes)[:_DIGITS]
@@ -90,4 +94,4 @@ def _table_fingerprint(table: Table) -> str:
         sizes = [getattr(column.type, size, None) for size in ("length", "precision", "scale")]
         default = getattr(column.default or column.server_default, "arg", None)
         columns[str(column.name)] = [type(column.type).__name__, sizes, default, column.primary_key, column.nullable]
-    return _fingerprint(columns)
+    return short_fingerprint(columns)

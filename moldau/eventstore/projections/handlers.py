@@ -7,7 +7,7 @@ handlers.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import groupby
 from types import UnionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
@@ -38,8 +38,19 @@ class Handler(NamedTuple):
 
 
 class Handlers:
-    def __init__(self, view: str) -> None:
+    """The handlers of one view.
+
+    Attributes:
+        takes_records: Whether the handlers get whole records instead of events; see `chunks.as_events`.
+        fingerprints: If the handlers are Moldau's own, the fingerprints of the user's code that they call, by name.
+    """
+
+    def __init__(
+        self, view: str, *, takes_records: bool = False, fingerprints: Mapping[str, str] | None = None
+    ) -> None:
         self._view = view
+        self.takes_records = takes_records
+        self.fingerprints = dict(fingerprints or {})
         self.by_type: dict[type, Handler] = {}
 
     def add(self, function: Callable[..., Any], events: Iterable[type], *, takes_batch: bool) -> None:

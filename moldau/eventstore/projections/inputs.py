@@ -35,6 +35,7 @@ class Input:
 
     def __init__(self, store: Store, tables: Sequence[Table], handlers: Handlers, *, skip_deleted: bool) -> None:
         self.store, self.codec, self._handlers = store, store.parts.codec, handlers
+        self.takes_records = handlers.takes_records
         self._skip_deleted = skip_deleted
         self._names = {**self.codec.names, Forgotten: FORGOTTEN_TYPE, Deleted: DELETED_TYPE}
         self.code = ViewCode(tables, handlers, self.codec, self._names)

@@ -17,7 +17,7 @@ from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.events.personal import FORGOTTEN_TYPE
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.projections.checkpoints import HOW_TO_REBUILD
-from moldau.eventstore.projections.chunks import Chunk, Record
+from moldau.eventstore.projections.chunks import Chunk, Record, as_events
 from moldau.eventstore.projections.inputs import Input
 from moldau.eventstore.projections.lineage import DROPPED, UNKNOWN, Lineage, Source
 from moldau.eventstore.projections.parked_rows import ParkedRows
@@ -88,7 +88,7 @@ class Intake:
                 input.code.note_applied(source, name, input.name_of(kind))
             else:
                 source.note_skipped(name, input.name_of(kind), stored.partition, offset)
-        return taken
+        return as_events(records) if input.takes_records else taken
 
     def require_unaffected(self, input: Input, source: Source, marker: StoredEvent, deleted: Deleted) -> None:
         """Raise StoreError if the view may have applied an event of a deleted stream."""
@@ -149,17 +149,18 @@ class Intake:
         topic_id = chunk.position.topic_id
         source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
         passed, parked = [], []
-        for stored, events in chunk.records:
+        for record in chunk.records:
+            stored, events = record
             if stored.type in (DELETED_TYPE, FORGOTTEN_TYPE):  # Never park these: erasure must not be delayed.
                 if stored.type == DELETED_TYPE and stored.stream in streams:
                     lineage.parked -= self.parked.remove_stream(connection, topic_id, stored.stream)
-                passed.append((stored, events))
+                passed.append(record)
             elif stored.stream in streams or (error and events):
                 parked.append((stored, "" if stored.stream in streams else error))
                 streams.add(stored.stream)
                 source.settle(stored.partition, stored.offset + 1)
             else:
-                passed.append((stored, events))
+                passed.append(record)
         if parked:
             lineage.parked += len(parked)
             if lineage.parked > self.max_parked:

@@ -186,7 +186,7 @@ class Projection:
                 needs a handler for `Deleted`, or has reached `max_parked`; or SQLAlchemy is not installed.
             ValueError: The list of stores is empty, or has a topic twice.
         """
-        _require_sqlalchemy()
+        require_sqlalchemy()
         from moldau.eventstore.projections.bridges import bridge_for
         from moldau.eventstore.projections.inputs import Input
         from moldau.eventstore.projections.intake import Intake
@@ -194,7 +194,7 @@ class Projection:
         from moldau.eventstore.projections.view_database import ViewDatabase
 
         def apply(connection: Connection, events: Sequence[Recorded]) -> None:
-            self._handlers.apply(connection, events, bridge)
+            handlers.apply(connection, events, bridge)
 
         if progress is not None:
             require_sync(progress, "progress")
@@ -202,9 +202,8 @@ class Projection:
         for source in stores:
             source.parts.require_open()
             self._warn_if_it_cannot_forget(source)
-        inputs = {
-            source.identity: Input(source, self.tables, self._handlers, skip_deleted=skip_deleted) for source in stores
-        }
+        handlers = self._handlers_for(stores)
+        inputs = {source.identity: Input(source, self.tables, handlers, skip_deleted=skip_deleted) for source in stores}
         if not stores or len(inputs) < len(stores):
             raise ValueError(f"projection {self.name}: pass at least one store, and each topic only once")
         intake = Intake(self.name, inputs, self._parked_rows(), self.max_parked, self.skips)
@@ -214,6 +213,10 @@ class Projection:
             await ProjectionRunner(
                 self.name, intake, view, bridge, once, rebuild, revert, progress, status, keep_state, watched
             ).run()
+
+    def _handlers_for(self, _stores: Sequence[Store], /) -> Handlers:
+        """Return the handlers for one run. A subclass overrides this if its handlers depend on the stores."""
+        return self._handlers
 
     def _warn_of_unused_handlers(self, listed: Sequence[type]) -> None:
         reached = {Deleted, Forgotten, *(base for kind in listed for base in kind.__mro__)}
@@ -253,7 +256,7 @@ class Projection:
             ForeignPosition: The position belongs to another topic.
             ValueError: The text is not a position, or the timeout is negative.
         """
-        _require_sqlalchemy()
+        require_sqlalchemy()
         from moldau.eventstore.projections.waiting import ViewWaiter
 
         await ViewWaiter(self.name, write, database, timeout, self._handlers.by_type).wait()
@@ -276,7 +279,7 @@ class Projection:
             ValueError: The text is not a position, or the timeout is negative.
             TypeError: The database has an asyncio driver.
         """
-        _require_sqlalchemy()
+        require_sqlalchemy()
         from moldau.eventstore.projections.waiting import ViewWaiter
 
         ViewWaiter(self.name, write, database, timeout, self._handlers.by_type).wait_blocking()
@@ -336,7 +339,7 @@ class Projection:
         return await self._in_transaction(database, request)
 
     def _parked_rows(self) -> ParkedRows:
-        _require_sqlalchemy()
+        require_sqlalchemy()
         from moldau.eventstore.projections.parked_rows import ParkedRows
 
         return ParkedRows(self.name, self.version)
@@ -350,7 +353,7 @@ class Projection:
 
     async def _with_view(self, database: str | Engine | AsyncEngine, function: Callable[[ViewDatabase], T]) -> T:
         """Connect to the view's database, call a blocking function with it, and return the result."""
-        _require_sqlalchemy()
+        require_sqlalchemy()
         from moldau.eventstore.projections.bridges import bridge_for
         from moldau.eventstore.projections.view_database import ViewDatabase
 
@@ -359,7 +362,7 @@ class Projection:
             return await bridge.call(partial(function, view))
 
 
-def _require_sqlalchemy() -> None:
+def require_sqlalchemy() -> None:
     try:
         import sqlalchemy  # noqa: F401
     except ModuleNotFoundError as missing:

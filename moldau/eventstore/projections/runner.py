@@ -258,6 +258,8 @@ class ProjectionRunner:
         except Exception as error:
             if (failed := vars(error).pop(FAILED_EVENT, None)) is None:
                 raise
+            if input.takes_records and is_outage(error):
+                raise  # These handlers read the store. Its outage is retried, and is no reason to park a record.
             records = sum(len(chunk.decoded()) for chunk in chunks)
             if not self.intake.max_parked or (records == 1 and type(failed.event) in (Deleted, Forgotten)):
                 caused_by(error, _record_of(failed, input.store.topic, chunks))
@@ -330,7 +332,9 @@ class ProjectionRunner:
 
 
 def _record_of(event: Recorded, topic: str, chunks: Sequence[Chunk]) -> RecordPosition:
-    """Return the topic, partition and offset of the record that an event was decoded from."""
+    """Return the topic, partition and offset of the record that an event was decoded from, or that it wraps."""
     records = (record for chunk in chunks for record in chunk.records)
-    stored = next(stored for stored, events in records if any(part is event for part in events or ()))
+    stored, _ = next(
+        record for record in records if record is event.event or any(part is event for part in record[1] or ())
+    )
     return RecordPosition(topic, stored.partition, stored.offset)

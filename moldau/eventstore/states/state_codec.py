@@ -1,4 +1,4 @@
-"""Encodes states for snapshots, and rejects a state that would not decode to an exact copy.
+"""Encodes states for snapshots and tables, and rejects a state that would not decode to an exact copy.
 
 The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, and a time
 with a `ZoneInfo`. It also rejects an undeclared attribute, and a list that is referenced twice. The order of sets is
@@ -33,8 +33,9 @@ class StateNotStorable(StoreError):
 
 
 class StateCodec:
-    def __init__(self, kind: Any) -> None:
-        """Raise TypeError if the state type `kind` cannot be stored."""
+    def __init__(self, kind: Any, *, widens_ints: bool = False) -> None:
+        """Raise TypeError if the state type `kind` cannot be stored. See `difference` for `widens_ints`."""
+        self._widens_ints = widens_ints
         self._json = TypedJson[Any](kind)
         self.decode = self._json.decode
         self.fingerprint = fingerprint(kind)
@@ -43,7 +44,7 @@ class StateCodec:
         """Return a state's JSON. Raise StateNotStorable if it would not decode to an exact copy."""
         try:
             data = self._json.encode_unchecked(state)
-            problem = difference(state, self.decode(data))
+            problem = difference(state, self.decode(data), widens_ints=self._widens_ints)
         except JsonMismatch as error:
             problem = str(error)
         if problem:
@@ -51,16 +52,19 @@ class StateCodec:
         return data
 
 
-def difference(state: Any, copy: Any) -> str:
+def difference(state: Any, copy: Any, *, widens_ints: bool = False) -> str:
     """Describe how a decoded copy differs from the original state, or return "" if there is no difference.
 
-    Unlike `==`, this also compares types and the order of dicts, and reports shared mutable objects.
+    Unlike `==`, this also compares types and the order of dicts, and reports shared mutable objects. With
+    `widens_ints`, an `int` may come back as an equal `float` or `Decimal`, as in `total: float = 0`.
     """
     left, mutable = [("state", state, copy)], set[int]()
     while left:
         path, one, other = left.pop()
         kind = type(one)
         if kind is not type(other):
+            if widens_ints and kind is int and type(other) in (float, Decimal) and one == other:
+                continue
             actual = "nothing" if other is _MISSING else type(other).__name__
             return f"{path} is of type {kind.__name__} and comes back as {actual}"
         if kind in _EQUAL_BY_VALUE or isinstance(one, Enum) or one is _MISSING:

@@ -1,0 +1,1 @@
+"""A projection that keeps the current state of each stream in a table."""

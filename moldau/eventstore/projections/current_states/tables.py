@@ -1,0 +1,127 @@
+"""Declares the two tables of a `StateProjection`, and reads and writes their rows in batches.
+
+    NAME           stream (key), version, state, and the chosen columns
+    NAME_subjects  stream and subject (key): the persons whose values a stream's events have revealed to `evolve`
+
+The next events are applied to the stored state, so its JSON must come back unchanged. It is therefore passed as text,
+and its type on PostgreSQL is `json`: `jsonb` would reorder the keys of a dict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from sqlalchemy import JSON, BigInteger, Column, Connection, MetaData, Table, Text, bindparam, cast, select
+from sqlalchemy.dialects import postgresql, sqlite
+from sqlalchemy.ext.compiler import compiles
+
+from moldau.core.base.batching import batched
+from moldau.eventstore.projections.current_states.columns import FieldColumn
+from moldau.eventstore.states.state_codec import StateCodec, StateNotStorable
+
+_STREAMS_PER_STATEMENT = 500  # keeps a statement below the databases' limits on parameters
+
+
+class StateJson(JSON):
+    """The type of the column `state`. The name of this class is part of the table's stored fingerprint."""
+
+
+@compiles(StateJson, "sqlite")
+def _as_text(*_: Any, **__: Any) -> str:
+    """Declare the column as text. In a column declared as JSON, SQLite would round a state that is a bare number."""
+    return "TEXT"
+
+
+class StoredRow(NamedTuple):
+    """A stream's version and the JSON of its state, as they were read from the table."""
+
+    version: int
+    state: str
+
+
+class NewRow(NamedTuple):
+    """The parameters that write a stream's row, and the subjects to add for it."""
+
+    values: dict[str, Any]
+    subjects: Collection[str]
+
+
+class StateTables:
+    """The tables of one `StateProjection`."""
+
+    def __init__(self, name: str, codec: StateCodec, columns: Sequence[FieldColumn]) -> None:
+        self._codec = codec
+        self._columns = columns
+        metadata = MetaData()
+        self.states = Table(
+            name,
+            metadata,
+            Column("stream", Text, primary_key=True),
+            Column("version", BigInteger, nullable=False),
+            Column("state", StateJson, nullable=False),
+            *[Column(column.name, column.type, index=True) for column in columns],
+        )
+        self.subjects = Table(
+            f"{name}_subjects",
+            metadata,
+            Column("stream", Text, primary_key=True),
+            Column("subject", Text, primary_key=True, index=True),
+        )
+
+    def decode(self, row: StoredRow) -> Any:
+        """Return a row's state. Raise JsonMismatch if it does not fit the state's current type."""
+        return self._codec.decode(row.state.encode())
+
+    def encode(self, stream: str, version: int, state: Any, subjects: Collection[str]) -> NewRow:
+        """Return the row for a state. Raise StateNotStorable if the state would not be read back unchanged."""
+        try:
+            data = self._codec.encode(state)
+        except StateNotStorable as error:
+            raise StateNotStorable(
+                f"stream {stream!r}: {error}. Make the state's values match the annotations of its "
+                "class, or pass its exact type to the StateProjection as `state=`"
+            ) from None
+        values = {column.name: column.value_in(state) for column in self._columns}
+        return NewRow(values | {"moldau_stream": stream, "version": version, "moldau_state": data.decode()}, subjects)
+
+    def read(self, database: Connection, streams: Collection[str]) -> dict[str, StoredRow]:
+        """Return the rows of those streams that have one."""
+        columns = self.states.c
+        query = select(columns.stream, columns.version, cast(columns.state, Text))
+        rows = {}
+        for batch in batched(streams, _STREAMS_PER_STATEMENT):
+            for stream, version, state in database.execute(query.where(columns.stream.in_(batch))).all():
+                rows[stream] = StoredRow(version, state)
+        return rows
+
+    def write(self, database: Connection, rows: Mapping[str, NewRow], existing: Collection[str]) -> None:
+        """Update the rows of the streams in `existing`, and insert the others.
+
+        No other process can write in between, because the transaction has locked the view's checkpoint.
+        """
+        key = bindparam("moldau_stream", type_=Text)
+        text = bindparam("moldau_state", type_=Text)
+        state = text if database.dialect.name == "sqlite" else cast(text, JSON)
+        if changed := [row.values for stream, row in rows.items() if stream in existing]:
+            database.execute(self.states.update().where(self.states.c.stream == key).values(state=state), changed)
+        if added := [row.values for stream, row in rows.items() if stream not in existing]:
+            database.execute(self.states.insert().values(stream=key, state=state), added)
+        pairs = [{"stream": stream, "subject": subject} for stream, row in rows.items() for subject in row.subjects]
+        if pairs:
+            insert = sqlite.insert if database.dialect.name == "sqlite" else postgresql.insert
+            database.execute(insert(self.subjects).on_conflict_do_nothing(), pairs)
+
+    def remove(self, database: Connection, streams: Collection[str]) -> None:
+        """Delete everything that the tables hold of some streams."""
+        for batch in batched(streams, _STREAMS_PER_STATEMENT):
+            for table in (self.states, self.subjects):
+                database.execute(table.delete().where(table.c.stream.in_(batch)))
+
+    def take_streams_of(self, database: Connection, subject: str) -> Sequence[str]:
+        """Return a limited number of a subject's streams, and remove the subject from them."""
+        columns = self.subjects.c
+        query = select(columns.stream).where(columns.subject == subject).limit(_STREAMS_PER_STATEMENT)
+        streams = database.scalars(query).all()
+        database.execute(self.subjects.delete().where(columns.subject == subject, columns.stream.in_(streams)))
+        return streams
