@@ -123,6 +123,7 @@ nav:
       - eventstore/index.md
       - eventstore/events.md
       - eventstore/sync.md
+      - eventstore/states.md
       - eventstore/projections.md
       - eventstore/subscriptions.md
       - eventstore/processes.md

@@ -310,7 +310,7 @@ class Store:
             (10, 1)
         """
         stream, id = writable_stream(stream), checked_id(id)
-        check_expected(expected)
+        check_expected(expected, "handle")
         self._require_writable()
         return await self._writer.handle(decider, stream, command, expected, id, encode_metadata(metadata))
 
@@ -396,7 +396,7 @@ class Store:
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call.
         """
         stream, parts = writable_stream(stream), self.parts
-        check_expected(expected)
+        check_expected(expected, "delete")
         self._require_writable()
         kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
         async with self._writer.queues.take(list_name(parts.log.partition_of(stream))):

@@ -47,13 +47,13 @@ def checked_id(id: object) -> str:
 def check_append(count: int, expected: int | None) -> None:
     if not count:
         raise ValueError("append: at least one event is required")
-    check_expected(expected)
+    check_expected(expected, "append")
 
 
-def check_expected(expected: object) -> None:
-    """Raise ValueError unless `expected` is a version or None."""
+def check_expected(expected: object, method: str) -> None:
+    """Raise ValueError unless `expected` is a version or None. The message begins with `method`."""
     if expected is not None and (type(expected) is not int or not 0 <= expected < _VERSION_LIMIT):
-        raise ValueError(f"`expected` must be a version of 0 or more, or None, not {expected!r}")
+        raise ValueError(f"{method}: `expected` must be a version of 0 or more, or None, not {expected!r}")
 
 
 def require_version(stream: str, expected: int | None, actual: int) -> None:

@@ -110,7 +110,7 @@ class Transaction:
             Conflict: The stream's version is not `expected`. The command was not decided.
         """
         stream, stored_metadata = writable_stream(stream), self._stored(metadata)
-        check_expected(expected)
+        check_expected(expected, "handle")
         async with self._lock(stream):
             touched, state, rebuild = await self._state(decider, stream)
             require_version(stream, expected, touched.version + len(touched.events))

@@ -88,7 +88,7 @@ class StateProjection(Projection):
         self.table: Table = self._state_tables.states
         super().__init__(name, [self.table, self._state_tables.subjects], version=version, max_parked=max_parked)
 
-    def apply(self, database: Connection, events: Sequence[Recorded]) -> NoReturn:  # noqa: ARG002
+    def apply(self, database: Connection, events: Sequence[Recorded]) -> None:  # noqa: ARG002
         """Reject the call, because this projection needs a store. In a test, use `given` instead.
 
         Args:
