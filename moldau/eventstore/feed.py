@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from collections.abc import AsyncGenerator, Collection
 
 from moldau.client.errors import suppress_codes
 from moldau.client.pipeline.model import RecordPosition
@@ -15,7 +15,7 @@ from moldau.eventstore.logs.log import EventLog, EventPage
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 from moldau.eventstore.reading.loss_check import anchor_before
-from moldau.eventstore.reading.partition_reader import PartitionReader
+from moldau.eventstore.reading.partition_reader import PartitionReader, describe_gap
 from moldau.eventstore.records import Batch, Recorded
 from moldau.worker.failures import caused_by
 
@@ -59,7 +59,7 @@ class EventFeed:
         places = enumerate(zip(position.offsets, position.anchors, strict=True))
         return [PartitionReader(self._parts, log, partition, *place) for partition, place in places]
 
-    async def read_all(self, after: Position | None) -> AsyncIterator[Recorded]:
+    async def read_all(self, after: Position | None) -> AsyncGenerator[Recorded]:
         """Yield the events between `after` and the current end, one partition at a time."""
         position, end = self._parts.begin(after), await self.end()
         await self.require_reachable(position, end)
@@ -94,7 +94,7 @@ class EventFeed:
                     reader, page = polls.pop(task), task.result()
                     offset = position.offsets[reader.partition]
                     if not skip_deleted and 0 < offset < page.start_offset:
-                        raise EventsDeleted(self._deleted(reader.partition, offset, page))
+                        raise EventsDeleted(describe_gap(self._parts.topic, reader.partition, offset, page))
                     batch = await self._decode(reader, page, position, needed)
                     batch.has_more = task is not ready[-1]
                     position = batch.position
@@ -119,7 +119,8 @@ class EventFeed:
         """
         parts, partition = self._parts, reader.partition
         if page.start_offset > start.offsets[partition]:
-            logger.warning("%s; their events are missing", self._deleted(partition, start.offsets[partition], page))
+            gap = describe_gap(parts.topic, partition, start.offsets[partition], page)
+            logger.warning("%s; their events are missing", gap)
         events, skipped = list[Recorded](), []
         before, after, topic_id = start.offsets[:partition], start.offsets[partition + 1 :], start.topic_id
         anchors = start.behind(partition, 0, reader.basis).anchors
@@ -141,11 +142,6 @@ class EventFeed:
         )
         batch.skipped, batch.stored, batch.fetched = skipped, records, page.events
         return batch
-
-    def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
-        """Return the message for records that were deleted before they were read."""
-        offsets = f"offsets {offset} to {page.start_offset - 1}"
-        return f"{self._parts.topic}-{partition}: {offsets} were deleted before they were read"
 
 
 async def end_offsets(log: EventLog) -> tuple[int, ...]:

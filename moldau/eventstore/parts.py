@@ -119,6 +119,9 @@ class StoreParts:
             raise TypeError(f"`after` must be a Position, not {type(after).__name__}: use Position.parse(text)")
         if len(after.offsets) != partitions:
             raise ForeignPosition(f"position {after} is from another store: this topic has {partitions} partitions")
+        anchored = [anchor.offset for anchor in after.anchors if anchor is not None]
+        if any(abs(offset) >= 1 << 63 for offset in [*after.offsets, *anchored]):
+            raise ForeignPosition(f"position {after} is not from a store: no topic has such a large offset")
         if after.topic_id not in ("", identity):
             raise ForeignPosition(
                 f"position {after} is from another topic, or {self.topic} was deleted and created again (its id is "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
 from functools import partial
@@ -20,6 +20,8 @@ from moldau.eventstore.errors import EventsLost, StoreError, StreamDeleted
 from moldau.eventstore.events.codec import EventCodec, EventTypes, Upcast
 from moldau.eventstore.events.metadata import encode_metadata
 from moldau.eventstore.feed import EventFeed
+from moldau.eventstore.live.live_feed import LiveFeed, new_subscriber
+from moldau.eventstore.live.subscriber import BUFFER_BYTES, Subscriber
 from moldau.eventstore.logs.deletions import list_name
 from moldau.eventstore.logs.log import PAGE, EventLog, StreamQuery
 from moldau.eventstore.logs.topic_log import TopicLog
@@ -148,6 +150,7 @@ class Store:
 
     def _start_empty(self) -> None:
         """Create new caches and locks, because a reopened store may use another event loop or a recreated topic."""
+        self._live = LiveFeed(self.parts)
         self._loader = StateLoader(self.parts, self._cache_bytes)
         self._writer = StreamWriter(self.parts, self._loader, self._conflict_timeout_s, self._command_receipts)
 
@@ -564,16 +567,28 @@ class Store:
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
             EventsLost: Events before the position no longer exist, for example after a restore.
         """
-        return self._never_outdated(self._feed.read_all, after)
+        return self._read_all(after)
 
-    def subscribe(self, *, after: Position | None = None) -> AsyncIterator[Recorded]:
-        """Iterate over the events of all streams, and then wait for new ones without end.
+    def subscribe(
+        self,
+        *,
+        after: Position | None = None,
+        streams: Collection[str | UUID] | None = None,
+        buffer_bytes: int = BUFFER_BYTES,
+        retry: bool = True,
+    ) -> AsyncGenerator[Recorded]:
+        """Iterate over the stored events, and then wait for new ones without end.
 
+        The subscribers of a store share its connections, so there can be thousands. Each gets its own event objects.
         The order is that of `read_all`. For stored offsets, retries and several processes, use a `Subscription`.
 
         Args:
             after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
                 reading starts at the oldest event.
+            streams: The names of the streams to follow. The default is all streams.
+            buffer_bytes: The memory for events that wait for this subscriber. If it is full, further events are read
+                from the log later, so a slow subscriber misses nothing.
+            retry: Whether to log a warning and keep trying while the brokers are unavailable, instead of raising.
 
         Yields:
             Each event with its stream, version and position.
@@ -582,26 +597,26 @@ class Store:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
             EventsLost: Events before the position no longer exist, for example after a restore.
+            Unreachable: The broker did not respond, and `retry` is false.
+            ValueError: `streams` is empty, or `buffer_bytes` is not positive.
         """
-        return self._never_outdated(self._follow, after)
+        return self._follow(new_subscriber(streams, buffer_bytes, retry=retry), after)
 
-    async def _follow(self, after: Position | None) -> AsyncGenerator[Recorded]:
-        async with aclosing(self.batches(after=after)) as batches:
-            async for batch in batches:
-                for recorded in batch.events:
+    async def _follow(self, subscriber: Subscriber, after: Position | None) -> AsyncGenerator[Recorded]:
+        async with aclosing(self._live.follow(subscriber, after)) as lists:
+            async for events in lists:
+                for recorded in events:
                     yield recorded
 
-    async def _never_outdated(
-        self, source: Callable[[Position | None], Any], after: Position | None
-    ) -> AsyncGenerator[Recorded]:
-        """Yield the events of `source`, and restart it at the current position whenever personal data is erased.
+    async def _read_all(self, after: Position | None) -> AsyncGenerator[Recorded]:
+        """Yield the events up to the end, and read again from the current position whenever personal data is erased.
 
         Events are decrypted in advance, so a slow reader would otherwise still get the erased values.
         """
         parts = self.parts
         while True:
             generation = parts.generation
-            async with aclosing(source(after)) as events:
+            async with aclosing(self._feed.read_all(after)) as events:
                 async for recorded in events:
                     if parts.privacy is not None and not recorded.part and await parts.forgot_since(generation):
                         break

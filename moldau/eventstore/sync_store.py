@@ -23,6 +23,8 @@ from moldau.eventstore.blocking.call import Call, StoreClosed
 from moldau.eventstore.blocking.lifecycle import Lifecycle
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.events.codec import EventTypes, Upcast
+from moldau.eventstore.live.live_feed import new_subscriber
+from moldau.eventstore.live.subscriber import BUFFER_BYTES
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Appended, Batch, Committed, Deletion, Recorded
@@ -517,14 +519,26 @@ class SyncStore:
         """
         return self._iterate(lambda store: store.read_all(after=after), self._chunk)
 
-    def subscribe(self, *, after: Position | None = None) -> Generator[Recorded]:
-        """Iterate over the events of all streams, and then wait for new ones until the store is closed.
+    def subscribe(
+        self,
+        *,
+        after: Position | None = None,
+        streams: Collection[str | UUID] | None = None,
+        buffer_bytes: int = BUFFER_BYTES,
+        retry: bool = True,
+    ) -> Generator[Recorded]:
+        """Iterate over the stored events, and then wait for new ones until the store is closed.
 
+        The subscribers of a store share its connections, so there can be thousands. Each gets its own event objects.
         The order is that of `read_all`. For stored offsets, retries and several processes, use a `Subscription`.
 
         Args:
             after: The position after which to start, such as `Recorded.position` from an earlier call. By default,
                 reading starts at the oldest event.
+            streams: The names of the streams to follow. The default is all streams.
+            buffer_bytes: The memory for events that wait for this subscriber. If it is full, further events are read
+                from the log later, so a slow subscriber misses nothing.
+            retry: Whether to log a warning and keep trying while the brokers are unavailable, instead of raising.
 
         Yields:
             Each event with its stream, version and position.
@@ -533,13 +547,13 @@ class SyncStore:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
             EventsLost: Events before the position no longer exist, for example after a restore.
+            Unreachable: The broker did not respond, and `retry` is false.
+            ValueError: `streams` is empty, or `buffer_bytes` is not positive.
         """
-        if self._chunk == 1:
-            yield from self._follow(lambda store: store.subscribe(after=after))
-            return
-        with contextlib.closing(self.batches(after=after)) as batches:
-            for batch in batches:
-                yield from batch.events
+        subscriber = new_subscriber(streams, buffer_bytes, retry=retry)
+        with contextlib.closing(self._follow(lambda store: store._live.follow(subscriber, after, CHUNK))) as lists:
+            for events in lists:
+                yield from events
 
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True

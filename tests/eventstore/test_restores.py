@@ -86,6 +86,23 @@ def test_caches_and_positions_notice_it(broker, new_store, tmp_path):
     asyncio.run(case())
 
 
+def test_only_the_subscribers_that_depend_on_lost_events_stop(broker, new_store):
+    async def case():
+        async with new_store() as store, aclosing(store.subscribe()) as live:
+            await with_doomed_event(broker, store)
+            kept, lost = await anext(live), await anext(live)
+            replace_doomed_event(broker, new_store)
+            async with aclosing(store.subscribe(after=kept.position)) as valid:
+                subscribers = [valid, live, store.subscribe(after=lost.position)]
+                recorded, *errors = await asyncio.gather(*map(anext, subscribers), return_exceptions=True)
+                assert recorded.event == Deposited(1)
+                assert [type(error) for error in errors] == [EventsLost] * 2
+                await store.append("b", [Deposited(2)])
+                assert (await anext(valid)).event == Deposited(2)
+
+    asyncio.run(case())
+
+
 @pytest.mark.parametrize("way", ["command", "transaction"])
 def test_a_decision_from_before_it_is_made_again(broker, new_store, way):
     def decide(_, total):

@@ -12,7 +12,7 @@ from moldau.eventstore.logs.log import EventLog, EventPage
 from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Anchor, newer
-from moldau.eventstore.reading.loss_check import anchor_before, fetch_past, has_history
+from moldau.eventstore.reading.loss_check import Pages, anchor_before, fetch_past, has_history
 
 WAIT_S = 10.0
 
@@ -21,6 +21,20 @@ WAIT_S = 10.0
 _UNREADABLE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.REQUEST_TIMED_OUT)
 
 logger = logging.getLogger("moldau.eventstore")
+
+
+async def require_history(topic: str, log: Pages, partition: int, offset: int, anchor: Anchor | None) -> None:
+    """Raise EventsLost if the log no longer has the records that a reader has read before `offset`."""
+    if (offset or anchor) and not await has_history(log, partition, offset, anchor):
+        raise EventsLost(
+            f"{topic}-{partition} no longer has the events that were read up to offset {offset}: the "
+            "brokers were restored from an older backup, or have lost records. Rebuild all derived data"
+        )
+
+
+def describe_gap(topic: str, partition: int, offset: int, page: EventPage) -> str:
+    """Return the message for records from `offset` that were deleted before they were read."""
+    return f"{topic}-{partition}: offsets {offset} to {page.start_offset - 1} were deleted before they were read"
 
 
 class PartitionReader:
@@ -55,11 +69,7 @@ class PartitionReader:
         If `anchor` is not set yet, set it to a fingerprint of the last record read, for use by later checks.
         """
         log, partition, interruptions = self._log, self.partition, self._log.interruptions
-        if (self.offset or self.anchor) and not await has_history(log, partition, self.offset, self.anchor):
-            raise EventsLost(
-                f"{self._topic}-{partition} no longer has the events that were read up to offset {self.offset}: the "
-                "brokers were restored from an older backup, or have lost records. Rebuild all derived data"
-            )
+        await require_history(self._topic, log, partition, self.offset, self.anchor)
         self.anchor = self.anchor or await anchor_before(log, partition, self.offset)
         self._verified, self._deleted, self._deleted_until = interruptions, {}, 0
 
