@@ -148,6 +148,7 @@ nav:
       - operate/tiered-storage.md
       - operate/operations.md
       - operate/health.md
+      - operate/logging.md
       - operate/failures.md
       - operate/backup.md
       - operate/disasters.md

@@ -146,6 +146,8 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
 
 def _report(error: Exception, *, to_log: bool) -> int:
     """Print an error with its hint, and return its exit code."""
+    from moldau.cli.common.output import message
+
     known = describe_error(error)
     if known is None:
         known = _bug(error, to_log=to_log)
@@ -154,9 +156,9 @@ def _report(error: Exception, *, to_log: bool) -> int:
         import traceback
 
         traceback.print_exception(error.__cause__)
-    click.echo(f"error: {known.message}", err=True)
+    message(f"error: {known.message}")
     if known.hint:
-        click.echo(f"hint: {with_invocation(known.hint)}", err=True)
+        message(f"hint: {with_invocation(known.hint)}")
     return known.code
 
 

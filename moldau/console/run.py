@@ -49,6 +49,7 @@ def run(
     site = Site(targets, replace(options, host=shown))
     config = uvicorn.Config(
         build(site, PAGES),
+        log_config=None,
         log_level=logging.WARNING,
         access_log=False,
         server_header=False,

@@ -108,7 +108,13 @@ class RestServer:
         names = {"", "localhost", host, socket.gethostname().lower(), *map(str.lower, names)}
         self._app = _RestApplication(tuple(routes), names, json_depth_max, self._may_keep_alive)
         self._config = uvicorn.Config(
-            self._app, ws="none", lifespan="off", log_config=None, proxy_headers=False, timeout_keep_alive=INACTIVITY_S
+            self._app,
+            ws="none",
+            lifespan="off",
+            log_config=None,
+            access_log=False,
+            proxy_headers=False,
+            timeout_keep_alive=INACTIVITY_S,
         )
         self._state = ServerState()
         self._stop: Future[None] = Future()

@@ -15,8 +15,8 @@ from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.output import message
+from moldau.core.base.log_format import json_line
 from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
-from moldau.core.server.monitoring.log_format import json_line
 
 # The default settings for --dev. Settings from any other source override them.
 DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}

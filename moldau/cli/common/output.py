@@ -19,6 +19,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.core.base.batching import batched
+from moldau.worker.command_messages import formatted
 
 REPEAT_AFTER_S = 60.0
 ROWS_PER_PAGE = 1000
@@ -36,7 +37,7 @@ T = TypeVar("T")
 
 def message(text: str) -> None:
     """Print a message to standard error."""
-    click.echo(text, err=True)
+    click.echo(formatted(text), err=True)
 
 
 def read_if_reachable(read: Callable[[], T]) -> T | None:

@@ -5,6 +5,7 @@ A part is a process that `moldau up` runs, such as the broker. Each line is pref
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import threading
@@ -12,19 +13,25 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 
+from moldau.worker.command_messages import as_log_line, as_plain_lines, json_fields
+
 LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
 # Matches the startup messages of the child processes. They are hidden, so that a script does not mistake them for the
 # line `ready` that `moldau up` prints.
 _GREETING = re.compile(r"moldau is ready: |Ctrl-C stops (it|them)\)?$")
-_ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
+_ROUTINE = re.compile(r'\S+ +(\S+ +)?(INFO|DEBUG) |\{"time": \S+ "level": "(INFO|DEBUG)"')
 _STANDARD_OUTPUT = 1
 _FLUSH_S = 2.0
 
 
-def without_greetings(lines: Sequence[str]) -> list[str]:
-    """Return the lines without startup messages and empty lines. The log files keep all lines."""
-    return [line for line in lines if line and not _GREETING.search(line)]
+def displayed_lines(lines: Sequence[str]) -> list[str]:
+    """Return the lines to display, with the commands' messages as plain text.
+
+    Startup messages and empty lines are left out. The log files keep all lines.
+    """
+    plain = [text for line in lines for text in as_plain_lines(line)]
+    return [line for line in plain if line and not _GREETING.search(line)]
 
 
 def is_routine(part: str, line: str) -> bool:
@@ -51,9 +58,7 @@ class LogOutput:
 
     def write(self, part: str, lines: Sequence[str]) -> None:
         """Queue output lines of the process `part`. Lines that do not fit into the buffer are skipped and counted."""
-        if self._is_brief:
-            lines = [line for line in lines if not is_routine(part, line)]
-        shown = [f"{part:<{self._width}} | {line}" for line in without_greetings(lines)]
+        shown = self._part_lines(part, lines)
         with self._changed:
             room = max(0, LINES_MAX - len(self._lines))
             self._skipped += len(shown[room:])
@@ -63,7 +68,7 @@ class LogOutput:
     def announce(self, text: str) -> None:
         """Queue a line without a process name in front. It is printed even if the buffer is full."""
         with self._changed:
-            self._lines.append(text)
+            self._lines.append(self._own_line(text))
             self._changed.notify()
 
     def close(self) -> None:
@@ -72,6 +77,13 @@ class LogOutput:
             self._changed.notify()
         self._thread.join(_FLUSH_S)
 
+    def _part_lines(self, part: str, lines: Sequence[str]) -> list[str]:
+        shown = [line for line in displayed_lines(lines) if not (self._is_brief and is_routine(part, line))]
+        return [f"{part:<{self._width}} | {line}" for line in shown]
+
+    def _own_line(self, text: str) -> str:
+        return text
+
     def _run(self) -> None:
         """Write the queued lines to standard output until the output is closed."""
         while True:
@@ -79,10 +91,11 @@ class LogOutput:
                 self._changed.wait_for(lambda: self._lines or self._is_closed)
                 lines, self._lines = self._lines, deque()
                 if self._skipped:
-                    lines.append(
+                    notice = (
                         f"{self._skipped} lines were skipped here, because the output was read too slowly; see the "
                         "log files for these lines"
                     )
+                    lines.append(self._own_line(notice))
                     self._skipped = 0
             if not lines:
                 return
@@ -90,3 +103,22 @@ class LogOutput:
             with suppress(OSError):  # ignore a closed pipe; the lines are still in the log files
                 while data:
                     data = data[os.write(_STANDARD_OUTPUT, data) :]
+
+
+class JsonLogOutput(LogOutput):
+    """Writes every line as a JSON object with the member `part`, for a log collector."""
+
+    def _part_lines(self, part: str, lines: Sequence[str]) -> list[str]:
+        return [_json_line(part, line) for line in lines if line]
+
+    def _own_line(self, text: str) -> str:
+        return _json_line("up", text)
+
+
+def _json_line(part: str, line: str) -> str:
+    """Add the part's name to a JSON object. Any other line becomes the message of a new object."""
+    fields = json_fields(line)
+    if not fields or "part" in fields:
+        line = as_log_line(line, "json", logger="output")
+    # Insert the member as text, because encoding the object again could round its numbers.
+    return f'{{"part": {json.dumps(part)}, {line[1:]}'

@@ -145,7 +145,7 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
         if not was_disturbed or attempt == _ATTEMPTS:
             log = supervisor.state.logs / f"{part.spec.name}.log"
             raise CliError(f"{name} failed: {part.error}", hint=f"its output is in {log}")
-        supervisor.note(f"{name} has ended: {part.error}; running it again")
+        supervisor.note(f"warning: {name} has ended: {part.error}; running it again")
 
 
 async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:

@@ -25,6 +25,7 @@ from moldau.client.errors import InvalidAddress
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.log_format import FORMATS
 from moldau.core.base.options import option, parse, table
 from moldau.core.base.properties import decode_properties, parse_properties
 
@@ -84,6 +85,15 @@ class SupervisorConfig:
     )
     new_passwords: bool = option(
         "new.passwords", False, doc="Whether each start also sets the passwords of existing users and mirrors."
+    )
+    log_format: str = option(
+        "log.format", "", choices=("", *FORMATS), doc="The log format of all parts. With json, `up` prints JSON too."
+    )
+    log_level: str = option(
+        "log.level",
+        "",
+        choices=("", "TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"),
+        doc="The lowest level that the parts log.",
     )
     log_file_bytes: int = option(
         "log.file.bytes", 8 << 20, at_least=1024, doc="The size at which a part's log file is rotated."

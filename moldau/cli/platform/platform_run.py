@@ -15,7 +15,7 @@ from moldau.cli.common.readiness import notify_ready, service_manager
 from moldau.cli.platform.control_server import ControlServer
 from moldau.cli.platform.health_export import HealthExporter, pause_s
 from moldau.cli.platform.health_watch import watch_health
-from moldau.cli.platform.log_output import LogOutput
+from moldau.cli.platform.log_output import JsonLogOutput, LogOutput
 from moldau.cli.platform.once import run_once
 from moldau.cli.platform.parts.supervised_part import PartState
 from moldau.cli.platform.state_dir import StateDirectory
@@ -53,7 +53,8 @@ class PlatformRun:
         watched: tuple[Path, Callable[[], WiredPlatform]] | None,
     ) -> None:
         self._view = view
-        self._output = view or LogOutput([OWN_NAME, *platform.specs], is_brief=once)
+        output_class = JsonLogOutput if platform.file.config.log_format == "json" else LogOutput
+        self._output = view or output_class([OWN_NAME, *platform.specs], is_brief=once)
         self._supervisor = PlatformSupervisor(platform, state, self._output)
         self._control = ControlServer(self._supervisor)
         self._health = HealthExporter(self._supervisor.note, with_errors=platform.file.config.metrics_errors)

@@ -38,6 +38,7 @@ from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
 from moldau.cli.platform.wiring import WiredPlatform
 from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode, Unread, node_id
+from moldau.worker.command_messages import as_log_line, as_plain_lines
 
 if TYPE_CHECKING:
     from moldau.client.pipeline.monitor import PipelineMonitor
@@ -125,9 +126,8 @@ class PlatformSupervisor:
 
     def note(self, text: str) -> None:
         """Log and display a message of `up` itself."""
-        lines = text.splitlines()
-        self.state.log(OWN_NAME, [f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}" for line in lines])
-        self._output.write(OWN_NAME, lines)
+        self.state.log(OWN_NAME, [as_log_line(text, self.platform.file.config.log_format)])
+        self._output.write(OWN_NAME, text.splitlines())
 
     def of_kind(self, *kinds: PartKind) -> list[SupervisedPart]:
         return [part for part in self.parts.values() if part.spec.kind in kinds]
@@ -236,7 +236,9 @@ class PlatformSupervisor:
 
         def on_lines(lines: list[str]) -> None:
             if spec.kind is not PartKind.SERVICES:
-                lines = [platform_hint(line) if line.startswith("hint: ") else line for line in lines]
+                lines = [
+                    platform_hint(line) if as_plain_lines(line)[0].startswith("hint: ") else line for line in lines
+                ]
             if spec.kind is PartKind.STREAMS:
                 lines = [program_advice(line, spec.name) for line in lines]
             self.state.log(spec.name, lines)

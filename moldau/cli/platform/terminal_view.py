@@ -13,7 +13,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from moldau.cli.platform.log_output import is_routine, without_greetings
+from moldau.cli.platform.log_output import displayed_lines, is_routine
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import OWN_NAME, PlatformSupervisor
@@ -50,7 +50,7 @@ class TerminalView:
         self._headline = "starting"
 
     def write(self, part: str, lines: Sequence[str]) -> None:
-        for line in without_greetings(lines):
+        for line in displayed_lines(lines):
             # Hide routine lines. The table has the same information, and the log files keep the lines.
             if is_routine(part, line) or (part == OWN_NAME and " is running" in line):
                 continue

@@ -21,6 +21,7 @@ from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import DEFAULT_FILE
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
+from moldau.worker.command_messages import set_message_format
 
 if TYPE_CHECKING:
     from moldau.cli.platform.platform_file import PlatformFile
@@ -131,6 +132,8 @@ def _run(path: Path | None, read: Callable[[], PlatformFile], once: bool, watch:
             from moldau.cli.platform.terminal_view import TerminalView
 
             view = TerminalView()
+        elif file.config.log_format == "json":
+            set_message_format("json")
         watched = (path, lambda: wire(read(), ports, watch=True)) if watch and path is not None else None
         return asyncio.run(PlatformRun(platform, state, view, once=once, watched=watched).run())
 

@@ -19,10 +19,12 @@ import click
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.services.connect_new import new
 from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
 from moldau.cli.services.connect_verify import verify
 from moldau.cli.services.listener_options import listener_options
+from moldau.worker.log_setup import set_up_logging
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals, signal_handler
 from moldau.worker.user_code import describe_user_error
 
@@ -71,6 +73,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     from moldau.core.base.file_descriptors import raise_open_files_limit
     from moldau.core.base.memory import collect_all_at_exit, keep_freed_memory, reduce_gc_frequency
 
+    start_part_log()
     raise_open_files_limit()
     keep_freed_memory()
     reduce_gc_frequency()
@@ -81,6 +84,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     if settings.ignored:
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
     validated_connectors(configs.connectors, settings)
+    set_up_logging()
     connection = worker_connection(settings, connection)
     if settings.config_topic and not once:
         from moldau.connect.cluster.admission import reason_to_stay_alone

@@ -15,6 +15,7 @@ from moldau.cli.common.oidc_options import identity_provider, oidc_options, oidc
 from moldau.cli.common.option_kinds import file_option, limit_option, repeated_option
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.cli.services.part_options import part_address, watch_options
@@ -22,6 +23,7 @@ from moldau.cli.sql.listen import sandbox_option
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
+from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -97,6 +99,8 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
 
     if flags["with_parent"] and not signal_when_orphaned(flags["with_parent"]):
         sys.exit(Exit.ERROR)
+    start_part_log()
+    set_up_logging()
     host, port = _address(listen)
     public = urlsplit(url)
     if url and (public.scheme not in ("http", "https") or not public.netloc):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import time
 import traceback
@@ -15,6 +14,7 @@ import click
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
@@ -26,6 +26,7 @@ from moldau.eventstore import EventsLost, Progress, Projection
 from moldau.eventstore.projections.projection_status import ProjectionStatus
 from moldau.worker.failures import LastFailure, caused_by, record_of
 from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.log_setup import set_up_logging
 from moldau.worker.tracing_setup import tracer_from_environment
 
 PROGRESS_EVERY_S = 5.0
@@ -73,6 +74,7 @@ def project(
     """
     from moldau.cli.common.readiness import notify_ready, notify_until_running
 
+    start_part_log()
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
     host, port = split_address(http) if http else ("", 0)
@@ -84,12 +86,9 @@ def project(
         raise CliError("name each store only once", code=Exit.USAGE)
     status = ProjectionStatus(view.name, topics[0], [str(table.name) for table in view.tables], topics[1:])
     status.last_failure = last_failure
+    set_up_logging("moldau.eventstore")  # its INFO records tell when a new version of the view goes live
     tracer = tracer_from_environment("moldau-eventstore")
     printer = _ProgressPrinter()
-    # Show the event store's INFO messages, which tell when a new version of the view goes live.
-    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():
-        logger.addHandler(logging.StreamHandler())
-        logger.setLevel(logging.INFO)
 
     async def run_view() -> None:
         """Run the projection. With --rebuild-if-lost, start again from the first event if events were lost."""

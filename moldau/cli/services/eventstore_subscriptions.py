@@ -13,6 +13,7 @@ from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
 from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.listener_options import listener_options
@@ -23,6 +24,7 @@ from moldau.eventstore.subscriptions.overview import parked_events, request_park
 from moldau.eventstore.subscriptions.parking import Request
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.log_setup import set_up_logging
 from moldau.worker.tracing_setup import tracer_from_environment
 
 
@@ -94,6 +96,7 @@ def subscribe(
     """
     from moldau.cli.common.readiness import notify_ready, notify_until_running
 
+    start_part_log()
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
     subscriber = find_subscription(subscription)
@@ -102,6 +105,7 @@ def subscribe(
     stores = list(dict.fromkeys(find_store(name, connection) for name in (store, *target)))
     with usage_errors():
         subscriber.check_types(stores[0])
+    set_up_logging()
     status = SubscriptionStatus(subscriber.name, stores[0].topic)
 
     async def work() -> None:

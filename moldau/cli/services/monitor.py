@@ -10,7 +10,9 @@ import click
 
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.services.part_options import part_address, part_option, watch_options
+from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -40,6 +42,8 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
     from moldau.client.pipeline.monitor import PipelineMonitor
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
+    start_part_log()
+    set_up_logging()
     programs, projections, subscriptions = (
         [part_address(f"--{kind}", text) for text in options[f"{kind}s"]]
         for kind in ("program", "projection", "subscription")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from contextlib import closing
 from typing import TYPE_CHECKING
 
@@ -12,9 +11,11 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.services.listener_options import certificate_option
 from moldau.client.admin.propagation import retry_while
 from moldau.client.errors import NotListening
+from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -84,7 +85,8 @@ def registry(
 
     keep_freed_memory()
     reduce_gc_frequency()
-    _log()
+    start_part_log()
+    set_up_logging("moldau.registry")
     host, port = parse_listener(listener)
     if listener.startswith("https") and not certificate:
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
@@ -110,9 +112,3 @@ def registry(
         while not stopping.wait(1.0):
             pass
     return Exit.OK
-
-
-def _log() -> None:
-    """Log leader changes and write failures to standard error."""
-    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.WARNING)
-    logging.getLogger("moldau.registry").setLevel(logging.INFO)

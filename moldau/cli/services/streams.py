@@ -14,6 +14,7 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options, without_foreign_profile
 from moldau.cli.common.output import confirm, emit_rows, message
+from moldau.cli.common.part_log import start_part_log
 from moldau.cli.services.faust_apps import is_faust_app, run_faust
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.program_connection import program_connection
@@ -87,6 +88,7 @@ def run(
     from moldau.worker.unguarded_run import importing_user_code
     from moldau.worker.user_code import describe_failure, user_failure
 
+    start_part_log()
     rebuild = rebuild or rebuild_all
     if rebuild and keep_state:
         raise click.UsageError("--rebuild and --keep-state exclude each other")

@@ -14,8 +14,10 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import choice_option, file_option, limit_option
 from moldau.cli.common.options import F, NumberRange
 from moldau.cli.common.output import message
+from moldau.cli.common.part_log import start_part_log
 from moldau.sql.postgres.protocol.limits import PortLimits
 from moldau.sql.service.limits import SqlLimits
+from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -78,6 +80,8 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.worker.rest_server import listen
     from moldau.worker.shutdown import signal_handler
 
+    start_part_log()
+    set_up_logging()
     host, port = split_address(flags["listen"] if ":" in flags["listen"] else f"127.0.0.1:{flags['listen']}")
     key_password = connection.settings.get("ssl.key.password", "")
     tls = ReloadingCertificate(flags["certificate"], key_password).context if flags["certificate"] else None

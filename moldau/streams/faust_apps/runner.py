@@ -25,6 +25,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.streams.errors import TaskFailed
 from moldau.streams.faust_apps.status import FaustStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.log_setup import chosen_format, set_up_logging
 from moldau.worker.tracing_setup import tracer_from_environment
 from moldau.worker.user_code import describe_user_error
 
@@ -115,6 +116,9 @@ def run_faust_app(
             listener.start()
         worker = ReportingWorker(app, sensors=[status], loglevel="WARNING", quiet=True, redirect_stdouts=False)
         worker.spinner = None
+        if chosen_format() and not (app.conf.logging_config or app.conf.loghandlers):
+            set_up_logging()
+            worker.logging_config = {"version": 1, "incremental": True}  # keeps Faust from replacing the handlers
         try:
             worker.execute_from_commandline()
         except SystemExit as end:

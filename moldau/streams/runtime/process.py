@@ -32,12 +32,13 @@ from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.run_summary import run_summary
 from moldau.streams.runtime.session import WorkerActivity
-from moldau.streams.runtime.state_restorer import show_progress
 from moldau.streams.runtime.status import ProgramStatus
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.certificate import peer_context
+from moldau.worker.command_messages import formatted
 from moldau.worker.failures import LastFailure
 from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.log_setup import set_up_logging
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def run(
     """
     keep_freed_memory()  # otherwise, mapping memory again for each batch takes a sixth of the CPU time
     reduce_gc_frequency()
-    show_progress()
+    set_up_logging("moldau.streams.progress")
     stopping = ShutdownFlag()
     if pool is not None:
         share = split_settings(connection)[0].memory_bytes // pool.processes
@@ -128,7 +129,7 @@ def run(
             report = status.report()
             if drops := describe_drops(report.dropped):
                 logger.warning("%s dropped records: %s", plan.app, drops)
-            sys.stderr.write(f"{run_summary(report)}\n")  # shown even if logging is not configured
+            sys.stderr.write(f"{formatted(run_summary(report))}\n")  # shown even if logging is not configured
     finally:
         purging.close()
         if listener is not None:

@@ -39,13 +39,6 @@ class RestoreInterrupted(Exception):
     """A rebalance or a stop makes the rest of a restore pointless."""
 
 
-def show_progress() -> None:
-    """Make the progress of restores and rebuilds visible in a program that has not configured logging."""
-    if not _progress.hasHandlers():
-        _progress.addHandler(logging.StreamHandler())
-        _progress.setLevel(logging.INFO)
-
-
 class RestoreDisplay:
     """Shows a restore's progress as a bar on a terminal, or else in the log. A quick restore shows nothing."""
 

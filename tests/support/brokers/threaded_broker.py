@@ -19,13 +19,13 @@ import msgspec
 
 from moldau.core.base.decoding import prepared
 from moldau.core.base.executors import DoneCallback, Executor
+from moldau.core.base.log_format import MOLDAU_LOGGER, ConsoleFormatter
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
 from moldau.core.log.remote.object_store import RemoteError
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.monitoring.control_socket import ControlSocket
-from moldau.core.server.monitoring.log_format import MOLDAU_LOGGER, ConsoleFormatter
 from moldau.core.server.node.environment import NodeEnvironment
 from moldau.core.server.process.runner import loop_factory
 from moldau.core.server.remote.open_bucket import open_bucket

@@ -33,6 +33,8 @@ from moldau.cli.platform.parts.service_code import service_files
 from moldau.cli.sql.files import is_sql_file, read_script
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
+from moldau.worker.command_messages import set_message_format
+from moldau.worker.log_setup import set_up_fallback
 from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
@@ -56,6 +58,8 @@ def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     """
     try:
         with _blaming(spec.name):
+            if spec.kind not in (PartKind.BROKER, PartKind.SERVICES):
+                set_up_fallback()
             return _PREPARERS[spec.kind](spec)
     except _SectionProblems as error:
         return _failed_check(error), lambda _: 1
@@ -461,7 +465,15 @@ def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settin
         from moldau.client.config import follow_inherited_settings
 
         follow_inherited_settings(spec.client, spec.pem_files)
-    return lambda _: command_line.run([*overrides, *flags], command)
+
+    def run(_: StartRequest) -> int:
+        set_message_format("console")  # the messages go to a log file, so they need a time and a level
+        try:
+            return command_line.run([*overrides, *flags], command)
+        finally:
+            set_message_format("")
+
+    return run
 
 
 def _check_client_settings(spec: PartSpec, settings: Mapping[str, str]) -> None:

@@ -25,6 +25,7 @@ from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.common.readiness import PROBLEM, WAITING
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.core.base.supervision import ChildProcess
+from moldau.worker.command_messages import as_plain_lines
 
 LINE_BYTES_MAX = 1 << 16  # a longer line is split
 
@@ -106,7 +107,8 @@ class PartProcess(ChildProcess):
 
     def add_output(self, lines: list[str]) -> None:
         """Treat `lines` as if the process had printed them."""
-        self.last_lines += lines
+        for line in lines:
+            self.last_lines += as_plain_lines(line)
         self._on_lines(lines)
 
     @property

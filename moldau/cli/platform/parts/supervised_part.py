@@ -122,10 +122,10 @@ class SupervisedPart(ProcessSupervisor):
         was_running = self.process.exit_code is None
         is_orderly = await self.stop(self._config.stop_timeout_ms / 1000)
         if not is_orderly:
-            self._note(f"{self.spec.name} did not stop within stop.timeout.ms and was killed")
+            self._note(f"warning: {self.spec.name} did not stop within stop.timeout.ms and was killed")
         elif was_running and self.spec.kind is PartKind.BROKER and (self.process.exit_code or 0) > 0:
             is_orderly = False  # the broker may have failed to flush its logs
-            self._note(f"{self.spec.name} did not stop cleanly: {self.process.describe_exit()}")
+            self._note(f"warning: {self.spec.name} did not stop cleanly: {self.process.describe_exit()}")
         self.state = PartState.STOPPED
         return is_orderly
 
@@ -139,7 +139,9 @@ class SupervisedPart(ProcessSupervisor):
         self.first_attempt.set()
         if self.is_vital and not self.was_ready.is_set():
             return False
-        self._note(f"{self.spec.name} has ended: {self.error.removesuffix(';')}; restarting it in {delay_s:.1f} s")
+        self._note(
+            f"warning: {self.spec.name} has ended: {self.error.removesuffix(';')}; restarting it in {delay_s:.1f} s"
+        )
         return True
 
     async def _prepare_restart(self, delay_s: float) -> None:

@@ -9,8 +9,8 @@ import logging
 from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.log_format import LEVEL_NAMES, LEVELS, MOLDAU_LOGGER
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigChange
-from moldau.core.server.monitoring.log_format import LEVEL_NAMES, LEVELS, MOLDAU_LOGGER
 
 ROOT = "root"
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
+from moldau.core.base import log_format
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
@@ -19,7 +20,6 @@ from moldau.core.server.broker import BrokerServer
 from moldau.core.server.cluster.departure import LEFT_FILE, left_notice
 from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.config.node_config import NodeConfig, parse_node_config
-from moldau.core.server.monitoring import log_format
 from moldau.core.server.monitoring.control_socket import ControlSocket
 from moldau.core.server.node.environment import NodeEnvironment
 from moldau.core.server.node.log_directories import log_dir_paths

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.core.server.monitoring import log_format
+from moldau.core.base import log_format
 
 
 @pytest.fixture(autouse=True)

@@ -1,4 +1,4 @@
-"""Sets up the broker's logging: plain text or JSON lines, with Kafka's level names."""
+"""Defines the log formats of the broker and all other parts: plain text or JSON lines, with Kafka's level names."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import json
 import logging
 import time
 from typing import TextIO
+
+FORMATS = ("console", "json")
 
 # The level names are log4j's, because Kafka's configs use them.
 LEVELS = {
@@ -53,7 +55,11 @@ class JsonFormatter(logging.Formatter):
 
     def __init__(self, node_id: int | None = None) -> None:
         super().__init__()
-        self._broker = {} if node_id is None else {"broker": node_id}
+        self._broker: dict[str, object] = {} if node_id is None else {"broker": node_id}
+
+    def context(self) -> dict[str, object]:
+        """Return the fields that say where the current record comes from."""
+        return self._broker
 
     def format(self, record: logging.LogRecord) -> str:
         fields: dict[str, object] = {
@@ -61,10 +67,12 @@ class JsonFormatter(logging.Formatter):
             "level": LEVEL_NAMES.get(record.levelno, record.levelname),
             "logger": record.name,
             "message": record.getMessage(),
-            **self._broker,
+            **self.context(),
         }
         if record.exc_info:
             fields["error"] = self.formatException(record.exc_info)
+        if record.stack_info:
+            fields["stack"] = record.stack_info
         return json.dumps(fields)
 
 

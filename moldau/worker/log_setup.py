@@ -1,0 +1,95 @@
+"""Sets up the log of a part, such as a Connect worker or a projection, in the broker's formats.
+
+The user's own setup always wins. By default, our handler is therefore only Python's handler of last resort. A handler
+on the root logger would turn a later `logging.basicConfig` into a no-op.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.log_format import FORMATS, LEVELS, MOLDAU_LOGGER, ConsoleFormatter, JsonFormatter
+
+# The broker reads the same variables, as its settings moldau.log.format and moldau.log.level.
+FORMAT_VARIABLE = "MOLDAU_LOG_FORMAT"
+LEVEL_VARIABLE = "MOLDAU_LOG_LEVEL"
+
+
+def chosen_format() -> str:
+    """Return the log format that the environment names, or an empty string. Raise ConfigError if it is unknown."""
+    form = os.environ.get(FORMAT_VARIABLE, "").strip().lower()
+    if form and form not in FORMATS:
+        raise ConfigError(f"{FORMAT_VARIABLE} must be console or json, not {form!r}")
+    return form
+
+
+def set_up_fallback() -> None:
+    """Format the records that no other handler takes. This is safe before the user's code is imported."""
+    current = logging.lastResort
+    is_pythons = current is not None and current.level == logging.WARNING and current.formatter is None
+    if is_pythons or isinstance(current, _PartHandler):
+        logging.lastResort = _PartHandler(chosen_format(), _chosen_level())
+
+
+def set_up_logging(*informative: str) -> None:
+    """Log to standard error, unless the user has configured logging. Call this after the user's code is imported.
+
+    By default, warnings and errors are logged, and the INFO records of the loggers that `informative` names. Raise
+    ConfigError if the environment names an unknown format or level.
+    """
+    set_up_fallback()
+    ours = logging.getLogger(MOLDAU_LOGGER)
+    if not all(isinstance(handler, _PartHandler) for handler in logging.root.handlers + ours.handlers):
+        return
+    form = chosen_format()
+    level = _chosen_level()
+    if level is None:
+        for logger in map(logging.getLogger, informative):
+            logger.setLevel(logger.level or ours.level or logging.INFO)
+    else:
+        ours.setLevel(level)
+        logging.root.setLevel(max(level, logging.INFO))  # the DEBUG records of libraries may contain secrets
+    if form:
+        # Without a root handler, the first call of a function such as `logging.warning` would install Python's format.
+        logging.basicConfig(handlers=[_PartHandler(form, level)])
+        logging.captureWarnings(True)
+
+
+def _chosen_level() -> int | None:
+    name = os.environ.get(LEVEL_VARIABLE, "").strip().upper()
+    if name and name not in LEVELS:
+        raise ConfigError(f"{LEVEL_VARIABLE} must be TRACE, DEBUG, INFO, WARN, ERROR or FATAL, not {name!r}")
+    return LEVELS.get(name)
+
+
+class _PartHandler(logging.Handler):
+    """Writes records to the current `sys.stderr`, which a program may replace."""
+
+    def __init__(self, form: str, level: int | None) -> None:
+        super().__init__()
+        self.setFormatter(_TracedJsonFormatter() if form == "json" else ConsoleFormatter())
+        # Some libraries lower the levels of their own loggers, and rely on the lack of a handler to stay quiet.
+        self._others_level = level or logging.WARNING
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno < self._others_level and record.name.partition(".")[0] != MOLDAU_LOGGER:
+            return
+        try:
+            sys.stderr.write(f"{self.format(record)}\n")
+            sys.stderr.flush()
+        except Exception:  # noqa: BLE001 - logging must not fail its caller
+            self.handleError(record)
+
+
+class _TracedJsonFormatter(JsonFormatter):
+    """Adds the ids of the current OpenTelemetry span to each line."""
+
+    def context(self) -> dict[str, object]:
+        current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+        if current_span is None:
+            return {}
+        span = current_span().get_span_context()
+        return {"trace_id": f"{span.trace_id:032x}", "span_id": f"{span.span_id:016x}"} if span.is_valid else {}

@@ -1,0 +1,113 @@
+"""The log of a part: its formats and levels, the user's own setup, and parsing by the file source."""
+
+import json
+import logging
+import re
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+
+from moldau.connect.files.source import FileSource
+from moldau.connect.testing import MemoryTopics
+from moldau.core.base.errors import ConfigError
+from moldau.worker.command_messages import as_log_line, as_plain_lines
+from moldau.worker.log_setup import set_up_logging
+
+
+@pytest.fixture
+def fresh(monkeypatch):
+    """Return a function that gives the test the loggers of a new process, and sets the two variables."""
+
+    def fresh(form="", level=""):
+        root = logging.RootLogger(logging.WARNING)
+        monkeypatch.setattr(logging, "root", root)
+        monkeypatch.setattr(logging.Logger, "manager", logging.Manager(root))
+        monkeypatch.setattr(logging, "lastResort", logging.lastResort)
+        monkeypatch.setenv("MOLDAU_LOG_FORMAT", form)
+        monkeypatch.setenv("MOLDAU_LOG_LEVEL", level)
+
+    yield fresh
+    logging.captureWarnings(False)
+
+
+@pytest.mark.parametrize(
+    ("level", "expected"),
+    [
+        ("", {"moldau.a": "WARN", "moldau.progress": "INFO", "shop": "WARN", "noisy": "WARN"}),
+        ("debug", {"moldau.a": "DEBUG", "moldau.progress": "DEBUG", "shop": "INFO", "noisy": "DEBUG"}),
+        ("ERROR", {}),
+    ],
+)
+def test_the_lowest_level_of_each_logger(fresh, capsys, level, expected):
+    fresh(level=level)
+    logging.getLogger("noisy").setLevel(logging.DEBUG)
+    set_up_logging("moldau.progress")
+    for number in (logging.WARNING, logging.INFO, logging.DEBUG):
+        for name in ("moldau.a", "moldau.progress", "shop", "noisy"):
+            logging.getLogger(name).log(number, "text")
+    lines = re.findall(r"\d\d:\d\d:\d\d,\d+ (\w+) (\S+): text", capsys.readouterr().err)
+    assert {name: level for level, name in lines} == expected
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_users_setup_wins(fresh, capsys, is_late):
+    fresh()
+    if is_late:
+        set_up_logging()
+    else:
+        fresh("json", "INFO")
+    logging.basicConfig(format="own %(message)s")
+    set_up_logging("moldau.a")
+    logging.getLogger("moldau.a").info("hidden")
+    logging.getLogger("moldau.a").warning("shown")
+    assert capsys.readouterr() == ("", "own shown\n")
+
+
+def test_json_has_the_current_span_and_survives_the_root_functions(fresh, capsys):
+    fresh("json")
+    set_up_logging()
+    set_up_logging()
+    with TracerProvider().get_tracer("shop").start_as_current_span("pay") as span:
+        logging.getLogger("shop").warning("inside")
+    logging.warning("outside")
+    inside, outside = map(json.loads, capsys.readouterr().err.splitlines())
+    assert int(inside["trace_id"], 16) == span.context.trace_id
+    assert int(inside["span_id"], 16) == span.context.span_id
+    assert list(outside) == ["time", "level", "logger", "message"]
+
+
+@pytest.mark.parametrize(("form", "level"), [("xml", ""), ("", "loud")])
+def test_an_unknown_value_is_rejected(fresh, form, level):
+    fresh(form, level)
+    with pytest.raises(ConfigError, match=r"MOLDAU_LOG_\w+ must be"):
+        set_up_logging()
+
+
+@pytest.mark.parametrize("form", ["console", "json"])
+def test_messages_convert_to_log_lines_and_back(form):
+    for text in ("error: 100%s\nmore", "warning: žluť", "hint: {}", ""):
+        lines = as_log_line(text, form).splitlines()
+        assert [plain for line in lines for plain in as_plain_lines(line)] == text.split("\n")
+    other = as_log_line("about moldau.cli", form, logger="shop")
+    assert as_plain_lines(other) == [other]
+
+
+@pytest.mark.parametrize("form", ["console", "json"])
+def test_the_file_source_parses_the_log(fresh, capsys, tmp_path, form):
+    fresh(form)
+    set_up_logging()
+    try:
+        raise ValueError("no address\nin the order")
+    except ValueError:
+        logging.getLogger("shop").warning("cannot send", exc_info=True)
+    log = tmp_path / "part.log"
+    log.write_text(f"{capsys.readouterr().err}{as_log_line('error: stopped', form)}\n")
+    source = FileSource("c", {"file": str(log), "topic": "t", "parser": "auto", "multiline.rules": "python"})
+    source.once = True
+    topics = MemoryTopics()
+    topics.run(source)
+    failure, end = (record.value for record in topics.records)
+    assert (failure["severity"], failure["logger"]) == ("warning", "shop")
+    assert failure["error" if form == "json" else "message"].endswith("ValueError: no address\nin the order")
+    assert (end["severity"], end["logger"]) == ("error", "moldau.cli")
+    assert "timestamp_missing" not in failure | end
