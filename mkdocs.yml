@@ -76,6 +76,7 @@ nav:
       - Databases:
           - connect/capture.md
           - connect/capture-mysql.md
+          - connect/outbox.md
           - connect/sql-sink.md
           - connect/sql-source.md
           - connect/verify.md
