@@ -19,7 +19,10 @@ def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str
     written = {edge.target for edge in now.edges if edge.source in own}
     grown = {node.id for node in now.nodes if node.id in sizes and (node.records or 0) > (sizes[node.id] or 0)}
     fed_externally = grown.difference(written)
-    while more := {edge.target for edge in now.edges if edge.source in fed_externally} - fed_externally:
+    # Services are stopped before the wait begins, so no records pass through them.
+    services = {node.id for node in now.nodes if node.kind is NodeKind.SERVICE}
+    edges = [edge for edge in now.edges if edge.source not in services]
+    while more := {edge.target for edge in edges if edge.source in fed_externally} - fed_externally:
         fed_externally |= more
     return [node for node in now.nodes if node.id in own and node.id not in fed_externally and _is_behind(node)]
 

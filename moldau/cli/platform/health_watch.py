@@ -78,7 +78,21 @@ async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> Pipeline
         unmeasured="" if spec.url or group else "its section has no `listener` or `group` to watch",
     )
     errors = (PipelineError(part.error),) if part.error else ()
-    return PipelineNode(NodeKind.SERVICE, spec.name, state, errors=errors, group=group, progress=progress)
+    return PipelineNode(
+        NodeKind.SERVICE,
+        spec.name,
+        state,
+        errors=errors,
+        detail=spec.url,
+        group=group,
+        progress=progress,
+        reads=_topics(spec.values.get("reads", "")),
+        writes=_topics(spec.values.get("writes", "")),
+    )
+
+
+def _topics(names: str) -> tuple[str, ...]:
+    return tuple(names.split(",")) if names else ()
 
 
 def _hangs(url: str) -> bool:

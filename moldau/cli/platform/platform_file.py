@@ -28,6 +28,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_format import FORMATS
 from moldau.core.base.options import option, parse, table
 from moldau.core.base.properties import decode_properties, parse_properties
+from moldau.core.metadata.topics.topic_names import topic_name_problem
 
 _RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "mirrors")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
@@ -37,7 +38,7 @@ _REQUIRED = {
     PartKind.PROJECTIONS: {"projection": "views:balances", "store": "events:store", "database": "sqlite:///views.db"},
     PartKind.SUBSCRIPTIONS: {"subscription": "mail:emails", "store": "events:store"},
 }
-_SERVICE_KEYS = ("command", "env", "listener", "group", "once")
+_SERVICE_KEYS = ("command", "env", "listener", "group", "reads", "writes", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # restricted, because the name is used in file names and URLs
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
 _QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
@@ -374,6 +375,7 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
     if once not in ("true", "false", "last"):
         raise InvalidPlatform(name, f"{section}.once", 'must be true, false or "last"')
     watched = {key: text_of(content.get(key, ""), f"{name}: {section}.{key}") for key in ("listener", "group")}
+    watched |= {key: _topic_list(name, f"{section}.{key}", content.get(key, [])) for key in ("reads", "writes")}
     return PartSection(
         PartKind.SERVICES,
         section,
@@ -381,6 +383,16 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
         [text_of(argument, f"{name}: {section}.command") for argument in words],
         texts(_table(name, f"{section}.env", content.get("env", {})), f"{name}: {section}.env"),
     )
+
+
+def _topic_list(name: str, key: str, value: Any) -> str:
+    """Validate a list of topics, and return its distinct names, separated by commas."""
+    text = text_of(value, f"{name}: {key}")
+    topics = [topic.strip() for topic in text.split(",")] if text else []
+    for topic in topics:
+        if topic_name_problem(topic):
+            raise InvalidPlatform(name, key, f'{topic!r} is not a topic name: write a list such as ["orders"]')
+    return ",".join(dict.fromkeys(topics))
 
 
 def _shell_syntax(command: str) -> str:

@@ -292,13 +292,19 @@ class _GraphBuilder:
         self._nodes.append(self._reads(node, topics, offsets, {}, from_start=False))
 
     def _service(self, node: PipelineNode) -> None:
-        """Add the node of a supervised service.
+        """Add the node of a supervised service, with edges for its group and its declared topics.
 
         If the service's consumer group has neither members nor offsets, the node is marked as having unread input. If
         that lasts, the health check reports the service as blocked.
         """
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
+        measured = topics_of(group) if group else ()
+        for topic in node.reads:
+            if topic not in measured and self._link(topic):
+                self._edges.append(PipelineEdge(node_id(NodeKind.TOPIC, topic), node.id))
+        for topic in node.writes:
+            self._writes(node, topic, None)
         if node.group and not (group and (group.members or group.committed)):
             absent = WaitingInput(
                 "group", f"its group {node.group} has no members", reader="group", code=HealthCode.NO_MEMBERS

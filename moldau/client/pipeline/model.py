@@ -205,6 +205,9 @@ class PipelineNode:
     guarantee_reasons: tuple[str, ...] = ()
     topic_id: str = field(default="", compare=False)
     """The id of an existing topic."""
+    reads: tuple[str, ...] = ()
+    writes: tuple[str, ...] = ()
+    """``reads`` and ``writes`` are the topics that a service declares. A broker does not report who uses a topic."""
 
     @property
     def shown_state(self) -> str:

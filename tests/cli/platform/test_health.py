@@ -104,6 +104,8 @@ store = "shop:store"
 [services.billing]
 command = "python shop.py"
 group = "billing"
+reads = ["prices"]
+writes = ["invoices", "reminders"]
 """
 NODES = {"feed", "database", "copy", "totals", "orders.subscription.emails", "services.billing"}
 
@@ -136,6 +138,8 @@ def test_stuck_parts_are_blocked_until_they_continue(tmp_path, monkeypatch, caps
         project.wait_for(lambda: sum(part["health"] == "blocked" for part in status()["parts"]) == 6, "the status")
         overview = f"{project.addresses['console']}/c/{project.addresses['bootstrap']}/overview"
         project.wait_for(lambda: set(re.findall(r"(\S+) is blocked since", get(overview))) == NODES, "the console")
+        focused = get(overview.replace("/overview", "/map?focus=service:services.billing"))
+        assert {"prices", "invoices", "reminders"} <= set(re.findall(r'data-node="topic:(\w+)"', focused))
 
         database.rollback()
         project.wait_for(lambda: run(["status"]) == Exit.OK, "the exit code, which ignores health")

@@ -46,6 +46,7 @@ def parsed(text, *overrides, **environment):
         (BROKER + "[connectors.files]", "connectors: connectors need a worker: add the section [connect]"),
         (BROKER + '[connect]\n[connectors.a]\nname = "b"', "connectors.a.name: differs"),
         (BROKER + "[topics.logs]\npartitons = 3", "topics: logs: partitons is unknown"),
+        (BROKER + '[services.a]\ncommand = "x"\nwrites = ["b*"]', "services.a.writes: 'b*' is not a topic name"),
         (BROKER + "[services.load]", "services.load.command: must be a list"),
         (BROKER + '[services.load]\ncomand = "x"', "services.load.comand: unknown key; did you mean command?"),
         (BROKER + '[services.load]\ncommand = "x \'y"', "services.load.command: no closing quotation"),

@@ -73,6 +73,19 @@ def test_a_drain_waits_only_for_own_parts_that_can_catch_up():
     assert pending(chain(10, 1), chain(11, 1)) == [], "another producer keeps writing"
 
 
+def test_a_drain_waits_for_the_readers_of_a_stopped_service():
+    def graph(records):
+        nodes = (
+            PipelineNode(NodeKind.TOPIC, "in", records=records),
+            PipelineNode(NodeKind.SERVICE, "services.api"),
+            PipelineNode(NodeKind.TOPIC, "out", records=1),
+            PipelineNode(NodeKind.SINK, "database", lag=1),
+        )
+        return PipelineGraph(nodes, tuple(PipelineEdge(a.id, b.id) for a, b in pairwise(nodes)))
+
+    assert [node.name for node in pending_nodes(graph(10), graph(11), {"sink:database"})] == ["database"]
+
+
 def test_log_files_are_bounded(tmp_path):
     with StateDirectory(tmp_path, 1024) as state:
         for number in range(1000):

@@ -242,3 +242,14 @@ def test_a_sink_of_the_other_site_is_not_blocked(mirrored, runs_s, state, code):
 def test_the_code_of_a_waiting_task_decides_whatever_its_trace_says(wait, expected):
     for trace in ("hidden", "waiting for the target"):
         assert TaskStatus(0, "RUNNING", "", trace, wait).has_outage == expected
+
+
+def test_the_declared_topics_of_a_service_get_edges_but_do_not_affect_its_health():
+    service = replace(SERVICE, reads=("a", "b"), writes=("new",))
+    declared = sample(group({A: 1000}, [(A,)]), services=[service])
+    assert [(edge.source, edge.target, edge.lag) for edge in build_graph(declared).edges] == [
+        ("topic:a", service.id, 0),
+        ("topic:b", service.id, None),
+        (service.id, "topic:new", None),
+    ]
+    assert changes(lambda _: declared)[0] == OK
