@@ -41,6 +41,28 @@ def test_space_is_preallocated_again_only_after_small_appends(files: FaultyFiles
     room.close()
 
 
+@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize(("size", "fills"), [(5000, 2), (SMALL_BYTES, 0)])
+def test_zeros_are_written_only_ahead_of_many_small_appends(size: int, fills: int, is_full: bool) -> None:
+    filled = []
+
+    class Disk(MemoryFiles):
+        def pwrite(self, handle, data, position):
+            if not data[0]:
+                filled.append(position)
+                if is_full:
+                    raise OSError(errno.ENOSPC, "full")
+            return super().pwrite(handle, data, position)
+
+    disk = Disk()
+    room = Preallocation(disk, "/log", 0)
+    positions = range(0, 3 * PREALLOCATE_BYTES, size)
+    for position in positions:
+        room.write([b"x" * size], position)
+    assert len(filled) == fills
+    assert disk.read_file("/log").rstrip(b"\0") == b"x" * size * len(positions)
+
+
 def test_short_writes_are_completed(files: FaultyFiles) -> None:
     class Short(MemoryFiles):
         def pwrite(self, handle, data, position):
