@@ -10,7 +10,7 @@ from moldau.eventstore.errors import ForeignPosition
 from moldau.eventstore.events.codec import EventCodec
 from moldau.eventstore.events.split import Split
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
-from moldau.eventstore.positions import Position
+from moldau.eventstore.positions import Position, id_checksum
 from moldau.eventstore.records import Recorded
 from moldau.worker.tracing import Tracer
 
@@ -100,12 +100,18 @@ class StoreParts:
         (revealed,) = await self.reveal([stored], subjects)
         return self.recorded(revealed, self.position_after(stored.stream, stored.offset + 1))
 
-    def position_after(self, stream: str, next_offset: int) -> Position:
-        """Return a position with `next_offset` in the stream's partition, and 0 in all others."""
+    def position_after(self, stream: str, next_offset: int, write_id: str | None = None) -> Position:
+        """Return a position with `next_offset` in the stream's partition, and 0 in all others.
+
+        `write_id` is the id of the write that ends there, if the position should have its checksum.
+        """
         log = self.log
         offsets = [0] * log.partitions
         offsets[log.partition_of(stream)] = next_offset
-        return Position(tuple(offsets), log.identity)
+        position = Position(tuple(offsets), log.identity)
+        if write_id is not None:
+            position.write_checksum = id_checksum(write_id)
+        return position
 
     def begin(self, after: Position | None) -> Position:
         """Return a reader's start position: `after`, or else the beginning of the topic.

@@ -174,6 +174,9 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 break
             self._complete(bytes(data[start + SIZE.size : stop]))
             start = stop
+        if start == end:
+            self._received.clear()
+            return
         rest = data[start:] if start else data
         self._received = rest if isinstance(rest, bytearray) else bytearray(rest)
 

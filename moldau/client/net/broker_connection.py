@@ -139,7 +139,7 @@ class BrokerConnection:
             self._socket.sendall(frames)
         except TimeoutError:
             self.is_broken = True
-            raise Unreachable(f"{awaited[0].api.name} could not be sent in time") from None
+            raise Unreachable(f"{awaited[0].codec.api.name} could not be sent in time") from None
         except OSError as error:
             raise self._lost(error) from None
 
@@ -158,7 +158,7 @@ class BrokerConnection:
             raise
         except TimeoutError:
             self.is_broken = True
-            raise ResponseTimeout(f"no response to {awaited.api.name} in time") from None
+            raise ResponseTimeout(f"no response to {awaited.codec.api.name} in time") from None
         except OSError as error:
             raise self._lost(error) from None
         self._in_flight -= 1

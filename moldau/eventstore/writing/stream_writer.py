@@ -165,7 +165,7 @@ class StreamWriter:
             if earlier is None:
                 raise
             return self._earlier(stream, earlier, id)
-        return Appended(expected + len(events), parts.position_after(stream, offset + len(events)).of_write(id))
+        return Appended(expected + len(events), parts.position_after(stream, offset + len(events), id))
 
     async def _head(self, stream: str, id: str) -> StreamPage:
         """Look up a stream's version and any earlier append with `id`. Raise StreamDeleted for a deleted stream."""
@@ -176,7 +176,7 @@ class StreamWriter:
 
     def _earlier(self, stream: str, match: IdMatch, id: str) -> Appended:
         """Return the result of an earlier append with the same id."""
-        return Appended(match.version, self.parts.position_after(stream, match.offset + 1).of_write(id))
+        return Appended(match.version, self.parts.position_after(stream, match.offset + 1, id))
 
 
 async def decide(
