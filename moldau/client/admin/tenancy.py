@@ -23,7 +23,7 @@ def own_tenant(brokers: BrokerPool) -> str:
     tenant. To tell these two users apart, this function asks for that tenant's id. The user belongs to the tenant in
     two cases:
 
-    - The request is denied. A user outside all tenants who may list tenants may always describe them too.
+    - An older broker denies the request. A user outside all tenants who may list tenants may always describe them too.
     - The id equals the cluster id, because the broker shows a tenant's users their tenant's id as the cluster id.
 
     Raise Unreachable or LoginFailed if the broker cannot be asked.

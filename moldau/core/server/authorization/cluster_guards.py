@@ -27,7 +27,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
 from moldau.core.server.handlers.elect_leaders import election_response
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
-from moldau.security.tenants.settings import TENANT_RESOURCE
+from moldau.security.tenants.settings import ID, TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant
 
 CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
@@ -152,6 +152,9 @@ def configs(operation: AclOperation) -> Guard:
         for resource in request.resources:
             kind = _resource_of(resource.resource_type)
             name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else resource.resource_name
+            if _asks_for_own_id(ctx.tenant, request, resource):
+                kept.append(resource)
+                continue
             if _is_subject_report(request, resource):
                 is_node = ctx.tenant is None and ask.may(AclOperation.CLUSTER_ACTION, kind, name)
                 (kept if is_node else refused).append(resource)
@@ -185,6 +188,17 @@ def configs(operation: AclOperation) -> Guard:
         return map_pending(handler(ctx, request, version), add) if kept else add(response())
 
     return guard
+
+
+def _asks_for_own_id(tenant: Tenant | None, request: Any, resource: Any) -> bool:
+    """Return whether a config request only reads the id of the user's tenant, which Metadata shows as the cluster id.
+
+    Clients ask this at each login to find their tenant, and must not appear in the audit log as denied.
+    """
+    if tenant is None or not isinstance(request, DescribeConfigsRequest):
+        return False
+    is_own_tenant = resource.resource_type == TENANT_RESOURCE and resource.resource_name == tenant.name
+    return bool(is_own_tenant and resource.configuration_keys == [ID])
 
 
 def _is_subject_report(request: Any, resource: Any) -> bool:

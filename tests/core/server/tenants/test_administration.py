@@ -10,6 +10,7 @@ import pytest
 
 from moldau.client.admin import acls, tenants, users
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol import codec
@@ -28,7 +29,11 @@ from moldau.core.protocol.messages.create_delegation_token import CreatableRenew
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-from moldau.core.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from moldau.core.protocol.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
 from moldau.core.protocol.messages.describe_delegation_token import DescribeDelegationTokenRequest
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -44,7 +49,7 @@ from moldau.core.protocol.schema import schema_of
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
-from moldau.security.tenants.settings import TENANT_RESOURCE
+from moldau.security.tenants.settings import ID, TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant
 from tests.support.security.sasl_logins import SHA256
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
@@ -288,6 +293,18 @@ def test_a_tenant_alters_only_topics_and_groups_and_sees_little_else(ask: Admins
         )
     listed = ask(RED, ListConfigResourcesRequest([TENANT_RESOURCE]), 1).config_resources
     assert [each.resource_name for each in listed] == ["red"]
+
+
+def test_a_user_without_rights_reads_only_the_id_of_its_own_tenant(ask: Admins, request) -> None:
+    ask.site.add_user("blue/guest")
+    request.addfinalizer(lambda: users.delete_user(ask.site.root, "blue/guest", [SHA256]))
+    asked = [("blue", [ID]), ("blue", None), ("blue", [ID, "admins"]), ("red", [ID])]
+    with ask.site.wire("blue/guest") as wire:
+        requests = [DescribeConfigsRequest([DescribeConfigsResource(TENANT_RESOURCE, *row)]) for row in asked]
+        results = [wire.call(request, DescribeConfigsResponse, 4).results[0] for request in requests]
+    with BrokerPool(ask.site.connection("blue/guest")) as brokers:
+        assert [config.value for config in results[0].configs] == [brokers.metadata().cluster_id]
+    assert [result.error_code for result in results] == [0, DENIED, DENIED, DENIED]
 
 
 def test_tokens_stay_inside_the_tenant(ask: Admins) -> None:
