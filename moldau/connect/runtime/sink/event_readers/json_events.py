@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from moldau.connect.change_runs import Row
+from moldau.connect.change_runs import SOURCE_NAMES, Row
 from moldau.connect.converters import Converter
 from moldau.connect.converters.defaults import default_filler
 from moldau.connect.converters.json_converter import JsonConverter
@@ -58,7 +58,9 @@ def key_reader(sample: Sample) -> KeyReader:
 
 def event_reader(sample: Sample) -> EventReader:
     """Return a reader of JSON change events that are like the sample."""
-    schemas = sample.schema.fields if sample.schema else {}
+    if sample.schema is None:
+        return _untyped_event_reader(sample)
+    schemas = sample.schema.fields
     row_schema = schemas.get("after")
     require(schemas.get("before") == row_schema)
     row = sample.decoded["after"] or (row_schema.fields if row_schema else {})
@@ -75,6 +77,29 @@ def event_reader(sample: Sample) -> EventReader:
         event = decode(content)
         if event.before is not None and row_schema is not None:
             values_of(event.before)  # The old row is not written, but a bad value in it matters for a normal record.
+        return event.op, None if event.after is None else values_of(event.after)
+
+    return read
+
+
+def _untyped_event_reader(sample: Sample) -> EventReader:
+    """Return a reader of events without a schema. It skips the metadata, which has no types that it could violate."""
+    literal: Any = Literal
+    names = source_names(sample.decoded)
+    present = [(name, literal[text]) for name, text in names.items()]
+    absent = [(name, None, None) for name in SOURCE_NAMES if name not in names]
+    fields = [
+        ("after", _struct_class(_row_types(sample.decoded["after"] or {}, None)) | None),
+        ("source", msgspec.defstruct("Source", [*present, *absent], gc=False)),
+        ("op", str),
+    ]
+    decode = _decoder(sample, msgspec.defstruct("Event", fields, gc=False))
+    values_of = msgspec.structs.astuple
+
+    def read(content: bytes) -> tuple[str, Row | None]:
+        if not content.isascii():
+            content.decode()  # msgspec does not check the encoding of the fields that it skips.
+        event = decode(content)
         return event.op, None if event.after is None else values_of(event.after)
 
     return read

@@ -210,7 +210,8 @@ class Widening:
         """Return whether the column can store all these non-null values without being widened."""
         type_, kind = table.columns[column], table.kinds[column]
         try:
-            values = self._db.fitted(table, column, values)
+            if kind is not ColumnKind.INTEGER or set(map(type, values)) != {int}:
+                values = self._db.fitted(table, column, values)
         except ValueError as error:
             return isinstance(error, ValueChanged) and self._may_round and kind is not ColumnKind.TEXT
         # Check ranges and lengths here, because `fitted` leaves some of these checks to the server.
