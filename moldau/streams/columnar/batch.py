@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.columns import DTYPES, field_column
+from moldau.streams.columnar.columns import DTYPES, field_column, to_column
 from moldau.streams.columnar.frames import QUERY_ROWS, are_same, set_columns, take_rows
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.json_cells import ROWS_MIN, cell_class, parsed_cells
@@ -49,19 +49,20 @@ class ChangeKind(IntEnum):
     DELETE = -3  # written as a tombstone
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LazyValues:
     """The values of a batch, decoded on demand, so that filtered-out records are never decoded.
 
     `decode` returns the values at the given indexes. `json`, if set, returns their original JSON. `cells`, if set,
     returns one field of all values, as described in `json_cells`. `json` and `cells` return None if the values must be
-    decoded.
+    decoded. `field`, if set, returns one declared field of all values as Python objects, without building the values.
     """
 
     decode: Callable[[Sequence[int]], list[Any]]
     size: int
     json: Callable[[Any], pl.Series | None] | None = None
     cells: Callable[[str], pl.Series | None] | None = None
+    field: Callable[[str], Sequence[Any]] | None = None
 
     def __call__(self) -> list[Any]:
         return self.decode(range(self.size))
@@ -72,6 +73,7 @@ def deferred_values(
     size: int,
     cells: Callable[[str], pl.Series | None] | None = None,
     json: Callable[[Any], pl.Series | None] | None = None,
+    field: Callable[[str], Sequence[Any]] | None = None,
 ) -> LazyValues:
     """Return a batch's values in lazy form. The function `build` creates all of them on first use.
 
@@ -83,7 +85,7 @@ def deferred_values(
         values.extend(() if values else build())
         return values if at == range(size) else [values[index] for index in at]
 
-    return LazyValues(decode, size, json, cache(cells) if cells and size >= ROWS_MIN else None)
+    return LazyValues(decode, size, json, cache(cells) if cells and size >= ROWS_MIN else None, field)
 
 
 class ColumnBatch:
@@ -157,7 +159,7 @@ class ColumnBatch:
             elif (field := self.value.schema.plain_name(name)) in present and not self.frame[field].dtype.is_object():
                 column = self.frame[field]
             else:
-                column = None if (cells := self.cells(name)) is None else parsed_cells(cells, self.value.schema[name])
+                column = self._column_without_values(name)
             if column is None:
                 values = values or self.selected()
                 columns.append(field_column(name, values, self.value))
@@ -166,6 +168,19 @@ class ColumnBatch:
         if columns:
             self.frame = set_columns(self.frame, columns)
         return self.frame
+
+    def _column_without_values(self, name: str) -> pl.Series | None:
+        """Return a field's column, or None if the values must be built to get it."""
+        rows = self._rows
+        kind = self.value.schema.get(name)
+        if not isinstance(rows, LazyValues) or kind is None:
+            return None
+        if rows.cells is not None and (cells := self.cells(name)) is not None:
+            return parsed_cells(cells, kind)
+        if rows.field is None or not kind.is_exact:
+            return None
+        indexes = self.frame.get_column(ROW).to_list()
+        return to_column(name, kind, list(map(rows.field(name).__getitem__, indexes)))
 
     def projected(self, passed: Mapping[str, str], value: ValueType) -> ColumnBatch | None:
         """Return the same frame with values that have only the `passed` fields, given as new name to old name.
@@ -180,18 +195,24 @@ class ColumnBatch:
         if size != self.frame.height or field_columns(self.frame) or not set(passed.values()) <= source.schema.keys():
             return None
 
-        def build() -> list[Any]:
-            values = rows() if isinstance(rows, LazyValues) else rows
-            return value.from_fields([source.field_values(passed[name], values) for name in value.schema])
-
         if not isinstance(rows, LazyValues):  # A function's result may lack a field, and that must raise now.
-            return ColumnBatch(self.frame, value, build())
+            fields = [source.field_values(passed[name], rows) for name in value.schema]
+            return ColumnBatch(self.frame, value, value.from_fields(fields))
+        decoded = deferred_values(rows, size)
+
+        def field(name: str) -> Sequence[Any]:
+            return rows.field(passed[name]) if rows.field else source.field_values(passed[name], decoded())
+
+        def build() -> list[Any]:
+            return value.from_fields(list(map(field, value.schema)))
 
         def cells(name: str) -> pl.Series | None:
             is_same = source.schema[passed[name]] == value.schema[name]
             return rows.cells(passed[name]) if is_same and rows.cells else None
 
-        return ColumnBatch(self.frame, value, deferred_values(build, size, cells))
+        return ColumnBatch(
+            self.frame, value, deferred_values(build, size, cells, field=field if value.is_struct else None)
+        )
 
     def copied(self) -> ColumnBatch:
         """Return a batch with copies of the values, which a user's function may modify."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache, cached_property, partial
-from itertools import chain, starmap
+from itertools import chain, repeat, starmap
 from operator import add
 from typing import Any
 
@@ -110,16 +110,21 @@ def joined_values(
     """Return the results of a join. The Struct `result` has the left side's fields, and then the right side's."""
     fields = [(values, name) for values, side in zip((left, right), sides, strict=True) for name in side.schema]
     sources = dict(zip(result.schema, fields, strict=True))
+    are_structs = sides[0].is_struct and sides[1].is_struct
 
     def cells(name: str) -> pl.Series | None:
-        values, field = sources[name]
-        return None if values.cells is None else values.cells(field)
+        values, attribute = sources[name]
+        return None if values.cells is None else values.cells(attribute)
+
+    def field(name: str) -> list[Any]:
+        values, attribute = sources[name]
+        return list(map(getattr, values(), repeat(attribute), repeat(None)))  # A missing side is None.
 
     def build() -> list[Any]:
         lefts = left()
         rights = right()
-        if not all(side.is_struct for side in sides) or type(None) in map(type, chain(lefts, rights)):
+        if not are_structs or type(None) in map(type, chain(lefts, rights)):
             return list(map(combine, lefts, rights))
         return list(starmap(result.type, map(add, map(astuple, lefts), map(astuple, rights))))
 
-    return deferred_values(build, left.size, cells)
+    return deferred_values(build, left.size, cells, field=field if are_structs else None)

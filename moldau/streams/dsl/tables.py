@@ -19,7 +19,7 @@ from moldau.streams.dsl.join_results import result_type
 from moldau.streams.dsl.key_types import check_key_types
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.stream_joins import JoinOptions, join_key
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_table
+from moldau.streams.dsl.topology import InputNode, OperatorInput, OperatorNode, SourceNode, Step, add_table
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 
@@ -108,6 +108,12 @@ def read_table(source: SourceNode, value: ValueType, name: str, register: Regist
     root = Step(source, value, is_table=True)
     node = LatestRowsNode(registered_name(name, f"{source.topic[:_NAME_MAX]}-table", register), source.topic, value)
     return root, add_table(node, value, [OperatorInput(root, is_timed=False)])
+
+
+def feeds_only_latest_rows(source: Step) -> bool:
+    """Return whether a source's records go directly to a keyed table, and nowhere else."""
+    receivers = (step.what for step in source.next)
+    return all(isinstance(port, InputNode) and isinstance(port.operator.what, LatestRowsNode) for port in receivers)
 
 
 def join_tables(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:

@@ -42,7 +42,7 @@ from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, MapNode, TopologyNode
+from moldau.streams.dsl.topology import AggregationNode, MapNode, SourceNode, TopologyNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
@@ -110,6 +110,7 @@ class ShuffleWriter:
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
         # Other operators may identify a row by its bytes, so they need every value in msgspec's own notation.
         self._reuses_json = type(node) in (ProcessNode, TableJoinNode, ForeignKeyJoinNode, MatchNode)
+        self._is_stored_form = type(node) is LatestRowsNode and isinstance(plan.root.what, SourceNode)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
@@ -206,6 +207,8 @@ class ShuffleWriter:
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         """Return a batch's encoded values, reusing the input's JSON where possible."""
+        if self._is_stored_form and (rows := batch.original_json()) is not None:
+            return rows
         # Reuse only small values. A large value is encoded again, which removes its undeclared fields. It is then more
         # likely to fit in the repartition topic.
         original = batch.original_json() if self._reuses_json else None

@@ -97,12 +97,22 @@ class RowIndex:
         listed = keys.to_list()
         distinct = dict.fromkeys(listed)
         pages = dict(zip(distinct, self._store.get_many(distinct, self._prefixes[0]), strict=True))
-        decoded = {key: page_rows(page) for key, page in pages.items() if page}
-        if found := [(at, row, count) for at, key in enumerate(listed) for row, count in decoded.get(key, ())]:
-            owners, rows, counts = zip(*found, strict=True)
-            yield np.array(owners, np.int64), binary(rows), np.array(counts, np.int64)
-        if split := [at for at, key in enumerate(listed) if pages[key] == b""]:
+        decoded = {
+            key: page_rows(page) if page else self._rows_of_parts(key)
+            for key, page in pages.items()
+            if page is not None
+        }
+        if rows := [(at, row, count) for at, key in enumerate(listed) for row, count in decoded.get(key, ())]:
+            owners, items, counts = zip(*rows, strict=True)
+            yield np.array(owners, np.int64), binary(items), np.array(counts, np.int64)
+        if not all(decoded.values()):
+            split = [at for at, key in enumerate(listed) if decoded.get(key) == []]
             yield from self._rows(keys, np.repeat(split, _PARTS), _parts(np.zeros(len(split), np.int64), 0), 1)
+
+    def _rows_of_parts(self, key: bytes) -> list[tuple[bytes, int]]:
+        """Return the rows and counts of a key whose first page is split. Return none if a part is split again."""
+        parts = self._store.get_many([key + bits.to_bytes(4) for bits in range(_PARTS)], self._prefixes[1])
+        return [] if b"" in parts else [row for page in parts if page for row in page_rows(page)]
 
     def _rows(
         self, keys: pl.Series, at: Numbers, bits: Numbers, depth: int

@@ -36,6 +36,7 @@ from moldau.streams.dsl.row_metadata import (
     needs_headers,
     reads_source_columns,
 )
+from moldau.streams.dsl.tables import feeds_only_latest_rows
 from moldau.streams.dsl.topology import SinkNode, steps
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times, to_milliseconds
@@ -76,7 +77,11 @@ class StreamReader:
         self._format = flow.formats.row_decoder(flow.policy.source, flow.root.value)
         self._converter = _converter(flow)
         self._projection = flow.formats.projection(flow.root)
-        self._passes_json = passes_json(flow.root) or isinstance(self._converter, TableChanges)
+        # These converters return what the next operator stores, so their results need no decoding.
+        self._is_stored_form = isinstance(self._converter, TableChanges) or (
+            isinstance(self._converter, RowsWithKeys) and self._field is None and feeds_only_latest_rows(flow.root)
+        )
+        self._passes_json = passes_json(flow.root) or self._is_stored_form
         ends = (step.what for _, step in steps([flow.root]))
         self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
         self._table_rows: dict[int, TableRows] = {}
@@ -169,7 +174,7 @@ class StreamReader:
 
     def _projected(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         """Decode only the needed columns into a batch. Return None if whole values must be decoded."""
-        if isinstance(self._converter, TableChanges):
+        if self._is_stored_form:
             return self._batch_of_columns(owners, records, {})
         if (projection := self._projection(records)) is None:
             return None
@@ -207,7 +212,9 @@ class StreamReader:
             timestamps = times.to_physical().to_numpy() // 1000 if times.dtype == pl.Datetime else times.to_numpy()
         if not _are_valid(timestamps):
             return None
-        frame = self._frame(owners, records.keys, timestamps).hstack(list(columns.values()))
+        frame = self._frame(owners, records.keys, timestamps)
+        if columns:
+            frame.hstack(list(columns.values()), in_place=True)
         json = records.value_column if self._passes_json else None
         values = LazyValues(lambda at: self._format.decode(records.values_at(at)), len(records), json)
         return ColumnBatch(frame, self.flow.root.value, values)
