@@ -150,6 +150,7 @@ nav:
       - operate/operations.md
       - operate/health.md
       - operate/logging.md
+      - operate/tracing.md
       - operate/failures.md
       - operate/backup.md
       - operate/disasters.md

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Collection
 
 from moldau.client.errors import suppress_codes
 from moldau.client.pipeline.model import RecordPosition
+from moldau.client.trace_headers import traceparent_of
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.errors import EventsDeleted, UnknownEvent
@@ -137,9 +138,9 @@ class EventFeed:
                     continue
                 caused_by(error, RecordPosition(parts.topic, partition, stored.offset))
                 raise
-        batch = Batch(
-            events, start.behind(partition, reader.offset, reader.anchor), dict.fromkeys(page.traces.values())
-        )
+        traceparents = dict.fromkeys(map(traceparent_of, page.traces.values()))
+        batch = Batch(events, start.behind(partition, reader.offset, reader.anchor), traceparents)
+        batch.record_traces = page.traces
         batch.skipped, batch.stored, batch.fetched = skipped, records, page.events
         return batch
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 import msgspec
@@ -145,10 +146,12 @@ class Batch(_BatchFields):
         skipped: The records that could not be decoded and were not needed. Each has `stream`, `version` and `type`.
         stored: The records of `events` and `skipped`, in order. Like `skipped`, it is not part of the tuple.
         fetched: The records of `stored`, and the receipts between them. For internal use.
+        record_traces: The trace context of each traced record, by offset. For internal use.
         has_more: Whether the next batch is already fetched. For internal use.
     """
 
     skipped: Sequence[StoredEvent] = ()
     stored: Sequence[StoredEvent] = ()
     fetched: Sequence[StoredEvent] = ()
+    record_traces: Mapping[int, str] = MappingProxyType({})
     has_more: bool = False

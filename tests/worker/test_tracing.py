@@ -1,4 +1,4 @@
-"""Spans of batches, by OpenTelemetry's own SDK; off costs nothing."""
+"""Spans of records and batches, by OpenTelemetry's own SDK; off costs nothing."""
 
 from __future__ import annotations
 
@@ -7,37 +7,39 @@ import subprocess
 import sys
 
 import pytest
-from opentelemetry.sdk.trace import TracerProvider
-from opentelemetry.sdk.trace.export import SimpleSpanProcessor
-from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.worker.tracing import Tracer
+from moldau.client.trace_headers import trace_of
 from moldau.worker.tracing_setup import TracingNotInstalled, tracer_from_environment
+from tests.support.traces import Recording, current_request, linked, request_headers
 
-FIRST = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-SECOND = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-00"
+FIRST, SECOND, THIRD = (trace_of(request_headers(number).items()) for number in (1, 2, 3))
 
 
 def test_one_trace_is_the_parent_and_several_become_links() -> None:
-    provider, exporter = TracerProvider(), InMemorySpanExporter()
-    provider.add_span_processor(SimpleSpanProcessor(exporter))
-    tracer = Tracer(provider)
-    child = tracer.start("process views", [FIRST, None, FIRST.encode()], messaging__destination__name="views")
-    assert child.traceparent.startswith("00-0af7651916cd43dd8448eb211c80319c-")
-    child.add(messaging__batch__message_count=3)
-    child.end()
-    tracer.start("process views", [FIRST, SECOND, b"\xff", "00-0-0-0", "nonsense"]).end(ValueError("no"))
-    first, second = exporter.get_finished_spans()
-    assert first.parent is not None
-    assert f"{first.parent.span_id:x}" == "b7ad6b7169203331"
-    assert dict(first.attributes or {}) == {
-        "messaging.system": "kafka",
-        "messaging.destination.name": "views",
-        "messaging.batch.message_count": 3,
-    }
-    assert second.parent is None
-    assert [f"{link.context.span_id:016x}" for link in second.links] == ["b7ad6b7169203331", "00f067aa0ba902b7"]
-    assert second.status.description == "no"
+    recording = Recording()
+    with recording.tracer.start("one", [FIRST, "", FIRST], messaging__destination__name="views") as one, one.current():
+        assert current_request() == 1
+        recording.tracer.start("several", [FIRST, SECOND]).end(ValueError("no"))
+    several, child = recording.spans()
+    assert child.parent.span_id == 1
+    assert dict(child.attributes) == {"messaging.system": "kafka", "messaging.destination.name": "views"}
+    assert (several.parent, linked(several), several.status.description) == (None, {1, 2}, "no")
+
+
+def test_each_trace_links_to_its_batch_even_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OTEL_SPAN_LINK_COUNT_LIMIT", "2")
+    recording = Recording()
+    with pytest.raises(ValueError, match="secret"), recording.tracer.batch("write", [FIRST, SECOND, "", THIRD]):
+        raise ValueError("secret")
+    *members, batch = recording.spans()
+    assert (batch.parent, linked(batch), batch.status.description) == (None, {1, 2}, "secret")
+    assert {span.context.trace_id for span in members if linked(span) == {batch.context.trace_id}} == {1, 2, 3}
+    assert {span.status.description for span in members} == {"ValueError"}
+
+
+@pytest.mark.parametrize("value", [None, b"\xff", 7, "00-0-0-0", f"00-{0:032}-{1:016}-01", f"00-{1:032}-{1:016}-01-x"])
+def test_an_invalid_traceparent_is_no_trace(value: object) -> None:
+    assert trace_of([("traceparent", value), ("baggage", "a=b")]) == ""
 
 
 def test_tracing_is_off_unless_it_is_configured(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ An event is a record with its stream as the key, its JSON as the value, and thes
     moldau.version   the stream's version after this event
     moldau.id        the id of the append; optional
     moldau.metadata  a JSON object; optional
-    traceparent      the span of the append, if tracing is on
+    traceparent      the span of the append, if tracing is on; `tracestate` and `baggage` may follow
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from moldau.client.trace_headers import TRACE_HEADERS, trace_headers
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import (
     HEADER,
@@ -38,8 +39,8 @@ from moldau.core.protocol.primitives import read_zigzag, zigzag
 
 TYPE_HEADER = b"moldau.type"
 METADATA_HEADER = b"moldau.metadata"
-TRACE_HEADER = b"traceparent"
 
+_TRACEPARENT, _TRACESTATE, _BAGGAGE = map(str.encode, TRACE_HEADERS)
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
 # Parsed headers are kept for reuse only if at least this many records follow in the batch. With fewer records, reuse
@@ -77,8 +78,8 @@ def _octets(data: bytes) -> bytes:
     return _varint(len(data)) + data
 
 
-_TYPE, _VERSION, _ID, _TRACE, _METADATA, _EXPECT = map(
-    _octets, (TYPE_HEADER, VERSION_HEADER, ID_HEADER, TRACE_HEADER, METADATA_HEADER, EXPECT_HEADER)
+_TYPE, _VERSION, _ID, _METADATA, _EXPECT = map(
+    _octets, (TYPE_HEADER, VERSION_HEADER, ID_HEADER, METADATA_HEADER, EXPECT_HEADER)
 )
 
 
@@ -106,7 +107,7 @@ def encode_events(
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:
-        shared.append(_TRACE + _octets(trace.encode()))
+        shared += [_octets(name.encode()) + _octets(value) for name, value in trace_headers(trace)]
     count = 0
     for _, _, events in writes:
         count += len(events)
@@ -241,7 +242,8 @@ def _take(data: bytes, position: int) -> tuple[bytes, int]:
 def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes]:
     """Decode a record's headers into the event's (type, version, id, trace, metadata)."""
     count, position = read_zigzag(data, position)
-    type, version, id, trace, metadata = "", 0, "", "", b""
+    type, version, id, metadata = "", 0, "", b""
+    trace = state = baggage = ""
     for _ in range(count):
         name, position = _take(data, position)
         value, position = _take(data, position)
@@ -251,8 +253,14 @@ def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes
             version = int(value) if value.isdigit() and len(value) <= _VERSION_DIGITS_MAX else 0
         elif name == ID_HEADER:
             id = value.decode("utf-8", "replace")
-        elif name == TRACE_HEADER:
-            trace = value.decode("ascii", "replace")
         elif name == METADATA_HEADER:
             metadata = value
+        elif name == _TRACEPARENT:
+            trace = value.decode("ascii", "replace")
+        elif name == _TRACESTATE:
+            state = value.decode("ascii", "replace")
+        elif name == _BAGGAGE:
+            baggage = value.decode("ascii", "replace")
+    if trace and (state or baggage):  # Only a reader that traces pays for `validated`.
+        trace = f"{trace}\n{state}\n{baggage}".rstrip("\n")
     return type, version, id, trace, metadata

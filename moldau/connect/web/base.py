@@ -36,6 +36,7 @@ from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import Setting
+from moldau.connect.traced_sink import TracedSink
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
 from moldau.connect.web.settings import ConnectionSettings
 from moldau.core.base.log_limiter import LogLimiter
@@ -108,7 +109,7 @@ def _is_deferral(response: HttpResponse) -> bool:
     return status // 100 == 4 and status not in _ADVICE and retry_after_s(response) is not None
 
 
-class WebSink(ConnectionSettings, BatchingSink, ABC):
+class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
     """A sink that sends batches over HTTP. Subclasses encode records, send requests and read responses."""
 
     linger_ms = Setting(
@@ -385,7 +386,9 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
 
         def run() -> None:
             try:
-                response.set_result(self.send(items))
+                with self.request_span(self.name, (item.record for item in items)):
+                    result = self.send(items)
+                response.set_result(result)
             except BaseException as error:  # noqa: BLE001 - raised again in the task's thread
                 response.set_exception(error)
 

@@ -53,7 +53,7 @@ class EventPage(NamedTuple):
     next_offset: int
     end_offset: int
     start_offset: int = 0
-    traces: Mapping[int, str] = MappingProxyType({})  # `traceparent` of the appends, by offset
+    traces: Mapping[int, str] = MappingProxyType({})  # the traces of the appends, by offset
     transactional: Collection[int] = ()  # the offsets of the events that were written in Kafka transactions
 
 

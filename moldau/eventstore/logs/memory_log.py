@@ -83,7 +83,7 @@ class MemoryLog:
             events: The encoded events.
             expected: The version that the stream must have.
             id: The id of the append. Repeating the stream's latest append changes nothing.
-            trace: The `traceparent` to store with the events, or "" for none.
+            trace: The trace context to store with the events, or "" for none.
 
         Returns:
             The offset of the first event.
@@ -110,7 +110,7 @@ class MemoryLog:
             writes: The streams, each with its expected version and its events.
             checks: The expected versions of the streams that were only read.
             id: The id of the transaction.
-            trace: The `traceparent` to store with the events, or "" for none.
+            trace: The trace context to store with the events, or "" for none.
 
         Returns:
             The offset after the events, for each partition that was written.

@@ -144,7 +144,7 @@ class ThreadBridge:
     def _submit(self, function: Callable[[], T]) -> Awaitable[T]:
         """Run a function in the database thread while that thread is blocked in `wait`."""
         done = Future[T]()
-        self._requests.put(partial(run_into, done, function))
+        self._requests.put(partial(contextvars.copy_context().run, run_into, done, function))
         return asyncio.wrap_future(done)
 
     def close(self) -> None:

@@ -5,8 +5,9 @@ The events that an upcaster makes from one record always stay in the same chunk.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import aclosing
+from types import MappingProxyType
 from typing import NamedTuple
 
 from moldau.eventstore.events.deleted import Deleted
@@ -24,7 +25,7 @@ class Chunk(NamedTuple):
 
     records: Sequence[Record]
     position: Position
-    traces: Collection[str] = ()
+    traces: Mapping[int, str] = MappingProxyType({})  # by offset
     fetched: Sequence[StoredEvent] = ()  # the whole fetched batch, including stored command results (receipts)
 
     @classmethod
@@ -32,7 +33,7 @@ class Chunk(NamedTuple):
         """Convert a batch to a chunk, pairing each record with the events that it was decoded to."""
         if len(batch.events) == len(batch.stored) and all(recorded.is_last_part for recorded in batch.events):
             records: list[Record] = list(zip(batch.stored, zip(batch.events), strict=True))
-            return cls(records, batch.position, batch.traces, batch.fetched)
+            return cls(records, batch.position, batch.record_traces, batch.fetched)
         decoded: dict[int, list[Recorded] | None] = dict.fromkeys(stored.offset for stored in batch.skipped)
         parts = []
         for recorded in batch.events:
@@ -40,7 +41,7 @@ class Chunk(NamedTuple):
             if recorded.is_last_part:
                 decoded[recorded.position.offsets[batch.stored[0].partition] - 1], parts = parts, []
         records = [(stored, decoded.get(stored.offset, ())) for stored in batch.stored]
-        return cls(records, batch.position, batch.traces, batch.fetched)
+        return cls(records, batch.position, batch.record_traces, batch.fetched)
 
     def decoded(self) -> list[Sequence[Recorded]]:
         """Return the events grouped by record, omitting records without events."""

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.events.personal import Forgotten
+from moldau.eventstore.projections.spans import in_event_spans
 from moldau.eventstore.records import Recorded
 from moldau.worker.user_code import require_sync, sync_result
 
@@ -80,12 +81,13 @@ class Handlers:
         for (function, is_async, takes_batch), run in groupby(handled, lambda recorded: by_type[type(recorded.event)]):
             group = list(run)
             calls: Sequence[Any] = [group] if takes_batch else group
+            call = function if takes_batch else in_event_spans(function, is_async=is_async)
             for argument in calls:
                 try:
                     if is_async and bridge is not None:
-                        bridge.handle(function, database, argument)
+                        bridge.handle(call, database, argument)
                     else:
-                        sync_result(function(database, argument), "a handler")
+                        sync_result(call(database, argument), "a handler")
                     if transaction is not None and not transaction.is_active:
                         raise StoreError(ENDED_TRANSACTION)
                 except Exception as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
@@ -15,6 +16,7 @@ from moldau.eventstore.projections.chunks import Record
 from moldau.eventstore.projections.handlers import FAILED_EVENT
 from moldau.eventstore.projections.intake import Intake
 from moldau.eventstore.projections.lineage import Lineage
+from moldau.eventstore.projections.spans import transaction_spans
 from moldau.eventstore.projections.view_database import ViewDatabase
 from moldau.eventstore.records import Recorded
 
@@ -28,13 +30,17 @@ class Replay:
         self._intake, self._view, self._bridge = intake, view, bridge
         # The records from the last fetch. They are cached, because parked events tend to be close together.
         self._page: dict[tuple[str, int, int], StoredEvent] = {}
+        self._traces: Mapping[int, str] = {}  # the traces of these records, by offset
 
     async def run(self) -> None:
         """Replay or discard a view's failed events, as requested. An event that fails again stays set aside."""
         while self._view.lineage.parked and (row := await self._bridge.call(self._next)) is not None:
             try:
                 records = await self._read(row) if row.requested == "replay" else []
-                await self._bridge.call(partial(self._view.advance, partial(self._release, row, records)))
+                tracer = self._intake.inputs[row.topic_id].store.tracer if records else None
+                pages = [(records, self._traces)]
+                with transaction_spans(tracer, self._intake.view, pages, is_private=self._intake.is_private):
+                    await self._bridge.call(partial(self._view.advance, partial(self._release, row, records)))
             except Exception as error:
                 if FAILED_EVENT not in vars(error) and not isinstance(error, UnknownEvent | EventsDeleted):
                     raise
@@ -54,6 +60,7 @@ class Replay:
             if page.start_offset > row.event_offset:
                 raise EventsDeleted("the topic no longer has the event: discard it")
             self._page = {(row.topic_id, stored.partition, stored.offset): stored for stored in page.events}
+            self._traces = page.traces
         if (stored := self._page.get(place)) is None:
             return []
         events = await input.decode(stored)

@@ -27,7 +27,7 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore.cluster_watch import watching_cluster
-from moldau.eventstore.errors import EventsDeleted, EventsLost, StoreError
+from moldau.eventstore.errors import EventsDeleted, EventsLost
 from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.events.personal import Forgotten
 from moldau.eventstore.feed import EventFeed
@@ -44,6 +44,7 @@ from moldau.eventstore.projections.lineage import Lineage, Source, joined
 from moldau.eventstore.projections.progress import Progress, estimate
 from moldau.eventstore.projections.replaying import Replay, log_parked
 from moldau.eventstore.projections.resuming import Resumer
+from moldau.eventstore.projections.spans import transaction_spans
 from moldau.eventstore.projections.view_database import Change, ViewDatabase
 from moldau.eventstore.records import Recorded
 from moldau.worker.failures import caused_by
@@ -281,17 +282,9 @@ class ProjectionRunner:
         tracer = self._inputs[chunks[0].position.topic_id].store.tracer
         begun_s = time.monotonic()
         count = sum(sum(map(len, chunk.decoded())) for chunk in chunks)
-        traces = dict.fromkeys(trace for chunk in chunks for trace in chunk.traces)
-        span = tracer.start(f"project {self.name}", traces) if tracer is not None and count else None
-        try:
+        pages = ((chunk.records, chunk.traces) for chunk in chunks if not parked_for)
+        with transaction_spans(tracer, self.name, pages, is_private=self.intake.is_private):
             await self.bridge.call(partial(self.view.advance, partial(self.intake.take, chunks, error=parked_for)))
-        except BaseException as error:
-            if span is not None:
-                span.end(StoreError(type(error).__name__) if self.intake.is_private else error)
-            raise
-        if span is not None:
-            span.add(messaging__batch__message_count=count)
-            span.end()
         self._report(count)
         if self.view.building and self.view.database.engine.dialect.name == "sqlite":
             # Pause so that the live version can write too. SQLite has a single write lock, and does not grant it

@@ -44,7 +44,7 @@ from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.deliveries import Deliveries, is_parked_as
 from moldau.eventstore.subscriptions.delivery import Delivery
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, Parked, ledger_of, parked_in
-from moldau.eventstore.subscriptions.spans import handler_span
+from moldau.eventstore.subscriptions.spans import ReplayedTraces, handler_span
 from moldau.eventstore.subscriptions.start import Start, find_start
 
 T = TypeVar("T")
@@ -411,7 +411,7 @@ class PartitionWorker:
         entry = self._ledger.get(self._entry(delivery).key) if len(self._ledger) > 1 else None
         return entry if isinstance(entry, Parked) and is_parked_as(delivery, entry) else None
 
-    async def _handle(self, delivery: Delivery, trace: str = "") -> None:
+    async def _handle(self, delivery: Delivery, trace: str) -> None:
         """Decode a delivery and pass it to its handler.
 
         Each attempt decodes again, so that a retry does not see personal data that was erased in the meantime.
@@ -486,6 +486,7 @@ class PartitionWorker:
             await self.attempts.keep_parked(entry, problem)
             return
         is_found, successor = False, None
+        traces = ReplayedTraces(self.context)
         async for delivery in deliveries:
             subject = structs.replace(self._entry(delivery), holds_stream=entry.holds_stream)
             if is_parked_as(delivery, entry):
@@ -501,7 +502,8 @@ class PartitionWorker:
                 # If the event fails again, it must be parked exactly as before, so that the same events wait for it. So
                 # keep the entry's workflow instance (`process`) and its place in a split record (`part`).
                 subject = structs.replace(subject, process=entry.process, part=entry.part, parts=entry.parts)
-            if not await self.attempts.deliver(subject, partial(self._handle, delivery), replacing=entry):
+            handle = partial(self._handle, delivery, await traces.of(delivery.stored))
+            if not await self.attempts.deliver(subject, handle, replacing=entry):
                 await self._backlog.hold(successor := subject, delivery)
                 break
         if not is_found:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from moldau.client.trace_headers import without_baggage
 from moldau.core.protocol.event_records import DELETED_VERSION, receipt_name
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, StreamDeleted
@@ -210,8 +211,10 @@ async def decide(
 
 
 async def traced(parts: StoreParts, write: Callable[[str], Awaitable[T]]) -> T:
-    """Run a write in a span, and give it the span's `traceparent`."""
+    """Run a write in a span, and give it the span's trace."""
     if parts.tracer is None:
         return await write("")
-    with parts.tracer.start(f"append {parts.topic}", (), messaging__destination__name=parts.topic) as span:
-        return await write(span.traceparent)
+    attributes = {"messaging.destination.name": parts.topic, "messaging.operation.type": "send"}
+    with parts.tracer.child_of_current(f"append {parts.topic}", **attributes) as span:
+        # Baggage may name a person, and `forget` could not erase it from a header.
+        return await write(span.trace if parts.privacy is None else without_baggage(span.trace))

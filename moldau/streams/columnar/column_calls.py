@@ -11,6 +11,7 @@ import polars as pl
 from moldau.streams.columnar.columns import DTYPES, to_column
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.tracing.column_context import shared_span
 
 _IS_NEEDED = "is_needed"
 
@@ -73,7 +74,8 @@ def _mapped(
 
 def _results(function: Callable[..., Any], kind: FieldType, arguments: pl.DataFrame) -> pl.Series:
     """Call a `map_columns` function, check the length of its result, and convert it to a column of type `kind`."""
-    results = function(*arguments.get_columns()) if arguments.height else []
+    with shared_span():
+        results = function(*arguments.get_columns()) if arguments.height else []
     if len(results) != arguments.height:
         raise ValueError(f"the function of map_columns returned {len(results)} values for {arguments.height} records")
     if not isinstance(results, list):

@@ -45,6 +45,9 @@ class EngineContext:
         self.topic_ids = topic_ids or {}
         self.plan = plan
         self.write = write
+        self.write_output = write  # for results and dead letters
+        if self.clock.spans is not None:
+            self.write_output = self.clock.spans.writer(write, {stage.repartition for stage in plan.stages})
         self.write_many: BulkWriter | None = None  # set by the worker
         self.write_changes: BulkChangeWriter | None = None  # set by the worker
         self.dropped: Counter[str] = Counter()

@@ -267,6 +267,8 @@ class StreamEngine(EngineContext):
         The records of a stream's source topic may come from several partitions.
         """
         self.fed[topic] += len(records)
+        if self.clock.spans is not None and topic in self._sources:
+            self.clock.spans.received(topic, partitions, records)
         if faust := self.plan.faust_changelogs.get(topic):
             keys, values = list(map(faust.key, records.keys)), list(map(faust.value, records.values))
             records = from_lists(keys, values, records.timestamps.tolist(), records.offsets.tolist())
@@ -317,6 +319,8 @@ class StreamEngine(EngineContext):
             if stage.is_due or runs_all or (stage.has_timers and clock.checks_timers):
                 self._run(topic, stage, now_ms)
         self._commit_outputs(now_ms)
+        if clock.causes is not None:
+            clock.causes.end_round(now_ms, is_finished=not self._backlogged)
         self.handover.used_bytes = self.handover.used_rows = 0
         self._has_input = False
         self.join_tables.commit()
@@ -360,6 +364,8 @@ class StreamEngine(EngineContext):
         This does not use the disk, so a rebalance callback may call it.
         """
         self.memory.committed()
+        if self.clock.spans is not None:
+            self.clock.spans.end()
         for plan in (plan for topic in self._ran for plan in self._stored[topic] if isinstance(plan, TablePlan)):
             self._builder.tables[plan.what.name].committed()
 

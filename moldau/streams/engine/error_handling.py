@@ -23,6 +23,7 @@ import polars as pl
 from polars.exceptions import PanicException
 
 from moldau.client.pipeline.model import RecordPosition
+from moldau.client.trace_headers import trace_headers, trace_of, traceparent_of
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS
 from moldau.serialization.copy_origin import OriginMarker
@@ -132,6 +133,8 @@ class ErrorPolicy:
 
         `count` is the number of input records to count as dropped.
         """
+        if self.clock.spans is not None:
+            self.clock.spans.failed(record.headers, error)
         if not self.source.tolerant:
             hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
             if self.has_intermediate_rows and not isinstance(error, Broken | Unwritable):
@@ -180,6 +183,8 @@ class ErrorPolicy:
         """
         position = f"{record.topic}-{record.partition}@{details['offset']}"
         headers = _error_headers({name: text[:_BRIEF_MAX] for name, text in details.items()})
+        if self.clock.spans is not None:
+            headers += trace_headers(traceparent_of(trace_of(unpack_headers(record.headers))))
         try:
             self.write(topic, position.encode(), b"", None, headers=headers)
         except Unwritable as error:
@@ -192,6 +197,7 @@ class DroppedRecords:
 
     def __init__(self, policy: ErrorPolicy, count: int, original: Callable[[int], OriginalRecord]) -> None:
         self.original = original
+        self.spans = policy.clock.spans
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()

@@ -19,7 +19,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.frames import take_rows
-from moldau.streams.engine.error_handling import RecordWriter
+from moldau.streams.engine.error_handling import Headers, RecordWriter
 from moldau.streams.engine.owners import Owners, Partition, split_rows
 from moldau.streams.operators.operator import GROUP_KEY
 from moldau.streams.state.size_limit import SizeLimit
@@ -87,9 +87,11 @@ class Handover:
             return False
         return sum(cast(int, column.bin.size().max() or 0) for column in texts) >= self._large_bytes
 
-    def write(self, topic: str, key: bytes | None, value: bytes, partition: int) -> None:
+    def write(
+        self, topic: str, key: bytes | None, value: bytes, partition: int, headers: Headers | None = None
+    ) -> None:
         """Write a record to a repartition topic. Later rows for its partition follow it until it has been read."""
-        self._write(topic, key, value, None, partition)
+        self._write(topic, key, value, None, partition, headers)
         if (topic, partition) in self.owned:
             self.unread[topic, partition] = None
 

@@ -33,6 +33,7 @@ from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.tracing.operators import traced_results
 
 _DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN})  # Later steps do not get these.
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
@@ -84,6 +85,8 @@ class OperatorServices:
         """Run the steps after the operator on a frame of its results."""
         if not frame.height:
             return
+        if self.clock.causes is not None:
+            frame = traced_results(self.clock.causes, self.plan.step, frame, self.clock.now_ms)
         value, count = self.plan.step.value, frame.height
         owners = self._owners(frame)
         names = frame.columns

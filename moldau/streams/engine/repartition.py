@@ -19,7 +19,7 @@ from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
-from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, reported_row
+from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, Headers, reported_row
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.joins import join_keys
 from moldau.streams.engine.owners import Owners, owner_at
@@ -33,6 +33,7 @@ from moldau.streams.state.formats.internal_formats import (
     encode_join_record,
     encode_time,
 )
+from moldau.streams.tracing.causes import TRACES_HEADER
 
 # The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
 # always changing, and each broadcast costs a transaction.
@@ -110,6 +111,7 @@ class AggregateRepartitioner:
     def __init__(self, plan: TablePlan, sources: int, targets: int, policy: ErrorPolicy, handover: Handover) -> None:
         self._separate = plan.what.reduces and policy.source.tolerant
         self._policy = policy
+        self._step = plan.step
         self._targets = targets
         self.aggregator = Aggregator(plan.what, plan.layout)
         self._topic = plan.repartition
@@ -146,15 +148,26 @@ class AggregateRepartitioner:
 
     def _write_parts(self, parts: pl.DataFrame, target: int) -> None:
         """Write partial aggregates as one chunk, or as single records if they are few or the chunk is too large."""
-        if parts.height >= part_chunks.ROWS_MIN and (chunk := part_chunks.encode_chunk(self._format.stored(parts))):
+        headers = self._trace_headers(parts)
+        is_chunked = parts.height >= part_chunks.ROWS_MIN and not headers
+        if is_chunked and (chunk := part_chunks.encode_chunk(self._format.stored(parts))):
             with suppress(Unwritable):
                 self._handover.write(self._topic, part_chunks.CHUNK_KEY, chunk, target)
                 return
         for row, (key, value) in enumerate(self._format.encode(parts)):
             try:
-                self._handover.write(self._topic, key, value, target)
+                self._handover.write(self._topic, key, value, target, headers.get(row))
             except Unwritable as error:
                 fail_part(self.aggregator, self._policy, reported_row(parts, row), error)
+
+    def _trace_headers(self, parts: pl.DataFrame) -> Mapping[int, Headers]:
+        """Return the headers that carry the traces of partial aggregates, by row. A chunk has no room for them."""
+        clock = self._policy.clock
+        if clock.causes is None:
+            return {}
+        keys = group_keys(select_columns(parts, self.aggregator.group), nulls=self.aggregator.has_nulls)
+        values = clock.causes.take_headers(self._step, keys, clock.size_limit.message_bytes)
+        return {row: [(TRACES_HEADER, value)] for row, value in enumerate(values) if value}
 
     def _merged(self) -> pl.DataFrame:
         """Return the pending partial aggregates, merged by key where that is safe."""

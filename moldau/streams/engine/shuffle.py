@@ -141,7 +141,8 @@ class ShuffleWriter:
         """
         if self.is_relay:  # this writer gets its rows from `TableRelay` instead
             return
-        batches = [batch] if self._combiner is None else self._combiner.combine(batch)
+        is_traced = rejections.spans is not None and HEADERS in batch.frame.columns  # Combining would drop traces.
+        batches = [batch] if self._combiner is None or is_traced else self._combiner.combine(batch)
         for frame in (frame for piece in batches for frame in rejections.attempt(piece, self._rows)):
             if not self._what.keeps_null_keys and frame.get_column(GROUP_KEY).null_count():
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())

@@ -82,6 +82,7 @@ from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.step_costs import StepCosts
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
+from moldau.streams.tracing.batch_calls import run_step
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _RECEIVERS = (AggregationNode, JoinNode, InputNode, SinkNode, RouteNode)
@@ -158,7 +159,11 @@ class StepRunner:
             needs_copy = (is_held or following is not step.next[-1]) and self._calls_functions(following)
             for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
                 with self._costs.of(following):
-                    self._apply(step, following, piece, rejections)
+                    if rejections.spans is None:
+                        self._apply(step, following, piece, rejections)
+                    else:
+                        apply = partial(self._apply, step, following, rejections=rejections)
+                        run_step(rejections.spans, following, piece, apply)
 
     def _apply(self, step: Step, following: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass a step's output batch to the next step (`following`), and on through all later steps."""

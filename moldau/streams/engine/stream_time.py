@@ -27,6 +27,9 @@ from moldau.streams.engine.step_costs import StepCosts
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.state.size_limit import SizeLimit
+from moldau.streams.tracing.causes import ResultCauses
+from moldau.streams.tracing.spans import ProgramSpans
+from moldau.worker.tracing import Tracer
 
 Timestamps = npt.NDArray[np.int64]
 
@@ -63,6 +66,13 @@ class EngineClock:
     rebalances: int = 0
     is_replay: bool = False  # true during a rebuild
     checks_timers: bool = True  # whether this commit also runs the stages that have no new input
+    spans: ProgramSpans | None = None  # This and `causes` are None unless tracing is on.
+    causes: ResultCauses | None = None
+
+    def trace_with(self, tracer: Tracer, app: str, limit: int) -> None:
+        """Turn tracing on, before the engine is created. `limit` is the number of traces to remember."""
+        self.spans = ProgramSpans(tracer, app, limit)
+        self.causes = ResultCauses(self.spans, limit)
 
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.

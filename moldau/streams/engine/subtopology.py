@@ -21,6 +21,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
 )
 from moldau.streams.aggregation.partial.window_assignment import has_partly_late
 from moldau.streams.columnar.batch import (
+    HEADERS,
     ORIGIN,
     STREAM_TIME,
     TIME,
@@ -50,6 +51,7 @@ from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.combinations import combination_of
 from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.changelog import Changelog
+from moldau.streams.tracing.operators import note_aggregated
 
 logger = logging.getLogger("moldau.streams")
 
@@ -221,18 +223,21 @@ class Subtopology:
         elif isinstance(target, ShuffleWriter):
             target.add(batch, rejections, owners, self._provenance)
         elif isinstance(target, AggregateRepartitioner):
-            for parts, _ in self._aggregated(target.aggregator, batch, rejections, 0):
+            for parts, _ in self._aggregated(step, target.aggregator, batch, rejections, 0):
                 target.add(parts)
         else:  # Without repartitioning, equal keys in different partitions are different groups.
-            for parts, partitions in self._aggregated(target.aggregator, batch, rejections, owners):
+            for parts, partitions in self._aggregated(step, target.aggregator, batch, rejections, owners):
                 target.add(parts, partitions)
 
     def _aggregated(
-        self, aggregator: Aggregator, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners
+        self, step: Step, aggregator: Aggregator, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners
     ) -> Iterator[tuple[pl.DataFrame, Owners]]:
         """Yield a batch's partial aggregates with their source positions and owners, and report the dropped records."""
         self._warn_of_partly_late(aggregator.what, batch.frame)
-        for parts in rejections.attempt(batch, partial(self._partial, aggregator, owners)):
+        compute = partial(self._partial, aggregator, owners)
+        for piece, parts in rejections.attempt(batch, lambda piece: (piece, compute(piece))):
+            if (causes := self.policy.clock.causes) and HEADERS in piece.frame.columns:
+                note_aggregated(causes, step, piece.frame, aggregator.record_keys(piece))
             for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
                 if len(origins):
                     rejections.count(reason, origins)

@@ -43,6 +43,7 @@ from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.values.timestamps import to_milliseconds
 from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords
+from moldau.streams.tracing.columns import with_inherited_traces
 
 FAILED = object()
 RESULT = "\0result"
@@ -257,9 +258,9 @@ def mapped_records(
             results[at] = [(*row[:-1], other[-1]) for row, other in zip(results[at], apply(delete), strict=True)]
     if SAME_VALUE in frame.columns:
         _clear_same_results(frame, results)
-    outputs, rows = _flattened(batch, results)
+    inputs, rows = _flattened(batch, results)
     keys, values, times, row_headers, headers = zip(*rows, strict=True) if rows else ((), (), (), (), ())
-    outputs = with_keys(outputs, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, SAME_VALUE, strict=False)
+    outputs = with_keys(inputs, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, SAME_VALUE, strict=False)
     added = [pl.Series(TIME, times, pl.Int64), row_numbers(ROW, len(rows))]
     if ROW_TIME in outputs.columns:  # keep the time of the change, unless the function has set a new timestamp
         added[0] = outputs[TIME].zip_with(added[0].eq_missing(outputs[ROW_TIME]), added[0])
@@ -273,7 +274,8 @@ def mapped_records(
             for new, kind in zip(values, changes, strict=True)
         ]
         added.append(pl.Series(CHANGE, list(map(int, deleted)), outputs.schema.get(CHANGE, pl.Int8)))
-    return ColumnBatch(outputs.with_columns(added), value, values)
+    outputs = outputs.with_columns(added)
+    return ColumnBatch(outputs if rejections.spans is None else with_inherited_traces(outputs, inputs), value, values)
 
 
 def _stream_records(batch: ColumnBatch) -> Iterator[StreamRecord[Any]]:
@@ -330,6 +332,8 @@ def _results(
     function: Callable[[Any], Any], arguments: Iterable[Any], batch: ColumnBatch, rejections: DroppedRecords
 ) -> list[Any]:
     """Call a function for each argument. Report a call that raises, and use FAILED as its result."""
+    if rejections.spans is not None:
+        function = rejections.spans.for_rows(function, batch.frame)
     results: list[Any] = []
     for argument in arguments:
         try:

@@ -11,6 +11,7 @@ import inspect
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice, takewhile
@@ -36,6 +37,7 @@ from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.tracing.columns import traces_of
 
 _STARTED_MAX = 4096  # The maximum number of started calls per partition. A high `concurrency` increases it.
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
@@ -54,6 +56,7 @@ class AsyncCall:
     row: bytes  # the record's id in `RowResults`, or empty if its results are not stored
     stream_time: int
     outcome: list[Any] | Exception | None = None
+    context: Context | None = None  # has the record's span, if tracing is on
 
 
 class AsyncOperator(QueryableOperator):
@@ -110,6 +113,10 @@ class AsyncOperator(QueryableOperator):
             batch = numbered_batch(frame, self._input.value, values)
             ids = self._results.ids(batch)
         calls = list(map(AsyncCall, frame[GROUP_KEY], values, cells(frame, CHANGE, 1), ids, frame[STREAM_TIME]))
+        if spans := self._context.clock.spans:
+            for call, trace in zip(calls, traces_of(frame), strict=True):
+                with spans.of(trace).current():
+                    call.context = copy_context()
         if calls:
             self._calls += calls
             # A retraction needs no call if it can reuse the stored results of its row.
@@ -192,9 +199,10 @@ class AsyncCaller:
         async with asyncio.TaskGroup() as group:
             for call in calls:
                 if call.key is None:
-                    group.create_task(self._call(call, None))
+                    group.create_task(self._call(call, None), context=call.context)
                 else:
-                    task = self._latest[call.key] = group.create_task(self._call(call, self._latest.get(call.key)))
+                    task = group.create_task(self._call(call, self._latest.get(call.key)), context=call.context)
+                    self._latest[call.key] = task
                     task.add_done_callback(partial(self._ended, call.key))
 
     def _ended(self, key: bytes, task: asyncio.Task[None]) -> None:

@@ -110,6 +110,8 @@ class ClockFilter:
             return 0
         frame, node = self._queue.take(most), self._node
         rows = self._encoded.canonical(frame[VALUE]) if self._context.plan.inputs[0].step.is_updating else frame[VALUE]
+        if causes := self._context.clock.causes:
+            causes.note(self._context.plan.step, frame, rows)
         times = numbered_batch(frame, node.row, self._encoded.lazy(rows)).with_fields([node.time])[node.time]
         at, counts = summed(signs(frame) * are_true(times.is_not_null()), rows)
         changes = Changes(taken(_sort_keys(times), at), taken(rows, at), counts)
@@ -126,7 +128,10 @@ class ClockFilter:
             if not self._node.expires:
                 self._context.store.put(_DUE_KEY, b"%d" % self._due_ms)
             kinds = np.where(counts[at] > 0, ChangeKind.INSERT, ChangeKind.RETRACT)
-            self._context.emit(change_frame(nulls(len(at)), kinds, self._now_ms), self._encoded.lazy(taken(rows, at)))
+            frame = change_frame(nulls(len(at)), kinds, self._now_ms)
+            if causes := self._context.clock.causes:
+                frame = causes.attach(self._context.plan.step, frame, zip(taken(rows, at)))
+            self._context.emit(frame, self._encoded.lazy(taken(rows, at)))
 
 
 def has_expired(node: ClockFilterNode, event_ms: int, now_ms: int) -> bool:

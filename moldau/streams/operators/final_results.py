@@ -33,6 +33,7 @@ from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_time, time_key
+from moldau.streams.tracing.columns import without_trace
 
 _HELD, _INDEX, _NEXT_NUMBER, _RETRACTED = b"h", b"i", b"n", b"r"
 _RETRACTED_MS = milliseconds(REVISE_FOR, "revise_for")
@@ -117,7 +118,7 @@ class FinalResults:
             result = _decode_result(data)
             # Keep holding an early result until the watermark passes it. An upstream merge or join may have advanced
             # `closing` by ignoring an idle input, so the result can still change.
-            if result.headers == EARLY and result.stream_time >= sent.shown:
+            if without_trace(result.headers) == EARLY and result.stream_time >= sent.shown:
                 return
             yield result.stream_time, sender, result
 
@@ -162,5 +163,7 @@ def _held_key(sender: Sender, stream_time: int) -> bytes:
 
 def _index_key(sender: Sender, result: HeldResult) -> bytes:
     """Return the store key under which equal held results of a sender are indexed."""
-    identity = _encode((sender.partition, result.stream_time, result.key, result.value, result.headers == EARLY))
+    identity = _encode(
+        (sender.partition, result.stream_time, result.key, result.value, without_trace(result.headers) == EARLY)
+    )
     return _INDEX + blake2b(identity, digest_size=16).digest()

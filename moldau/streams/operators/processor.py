@@ -111,7 +111,7 @@ class ProcessOperator:
             self._context.fail(0, {GROUP_KEY: key}, error)
 
     def _emit(self, _most: int) -> int:
-        frame, values = self._ctx.take_outputs()
+        frame, values = self._ctx.take_outputs(keeps_traces=self._context.clock.spans is not None)
         self._context.emit(frame, values)
         return frame.height
 
@@ -133,6 +133,8 @@ class ProcessOperator:
         due, outputs, most, fence = ctx.due, ctx.outputs, self._most_outputs, self._fence[0]
         seconds, deadline_s = budget.seconds, budget.deadline_s
         call, on_record = self._call_or_undo if self._is_tolerant else self._call, self._node.on_record
+        if spans := self._context.clock.spans:
+            on_record = spans.for_rows(on_record, rows.frame)
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
         columns = keys, chain.from_iterable(self._values(rows)), rows.frame[TIME].to_list(), rows.times.tolist()
         for row, (key, value, time, stream_time) in enumerate(zip(*columns, strict=True)):

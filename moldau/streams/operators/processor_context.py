@@ -20,6 +20,7 @@ from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
 from moldau.streams.dsl.processors import NewHeaders, ProcessNode
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.state.processor_state import KeyState
+from moldau.streams.tracing.columns import with_inherited_traces
 
 _LAST_MS = 1 << 61
 
@@ -117,10 +118,11 @@ class CallContext:
         except (Broken, TypeError, AttributeError) as error:
             raise TypeError(f"the emitted {type(value).__name__} does not fit value=: {error}") from None
 
-    def take_outputs(self) -> tuple[pl.DataFrame, Sequence[Any]]:
+    def take_outputs(self, *, keeps_traces: bool) -> tuple[pl.DataFrame, Sequence[Any]]:
         """Return and clear the buffered outputs, as a frame of metadata and the values.
 
-        An output inherits other columns, such as headers and offset, from the input record that caused it.
+        An output inherits other columns, such as headers and offset, from the input record that caused it. With
+        `keeps_traces`, it inherits the trace even if it has headers of its own.
         """
         values, rows, keys, times, stream_times, headers = zip(*self.outputs, strict=True)
         self.outputs = []
@@ -141,6 +143,8 @@ class CallContext:
             frame = inherited
         if HEADERS in columns:  # Empty bytes mean that the headers were removed. Convert them to null.
             frame = frame.with_columns(pl.when(pl.col(HEADERS) != b"").then(pl.col(HEADERS)))
+            if keeps_traces and self.frame.height:
+                frame = with_inherited_traces(frame, self.frame[pl.Series(rows, dtype=pl.UInt32)])
         return frame, values
 
 

@@ -17,7 +17,8 @@ within a commit's time limit wait in a `RowQueue`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import repeat
 from operator import gt, lt
 from typing import Any
 
@@ -110,6 +111,8 @@ class StreamJoinOperator:
         """Buffer records for one side of the join, numbered in their order of arrival."""
         first = self._state.sequence
         self._state.sequence += frame.height
+        if sender.input == RIGHT and (causes := self._context.clock.causes):
+            causes.note(self._context.plan.step, frame, self._row_ids(range(first, self._state.sequence)), repeat(0))
         self._new[sender.input].append(frame.hstack([pl.Series(SEQUENCE, np.arange(first, self._state.sequence))]))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
@@ -396,7 +399,17 @@ class StreamJoinOperator:
         places = [own[name] for name in _PLACES if name in own.columns]
         values = [*self._values(LEFT, left), *self._values(RIGHT, right)]
         passed = [left[name] for name in _passed_on(left)]
-        return pl.DataFrame([self._keys(own), *stamps, *order, *places, *values, *passed])
+        pairs = pl.DataFrame([self._keys(own), *stamps, *order, *places, *values, *passed])
+        return self._with_right_traces(pairs, right)
+
+    def _with_right_traces(self, results: pl.DataFrame, right: pl.DataFrame) -> pl.DataFrame:
+        """Add the traces of the results' right rows, whose headers are not stored."""
+        if (causes := self._context.clock.causes) is None:
+            return results
+        return causes.attach_partners(self._context.plan.step, results, self._row_ids(right[SEQUENCE]))
+
+    def _row_ids(self, sequences: Iterable[int]) -> Iterable[tuple[int, int]]:
+        return zip(repeat(self._context.partition), sequences)
 
     def _alone(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
         """Build the results for rows without a partner, with nulls for the other side."""
@@ -407,7 +420,8 @@ class StreamJoinOperator:
         order = [rows[SEQUENCE].alias(name) for name in _ORDER]
         padding = [pl.Series(name, dtype=dtype).clear(rows.height) for name, dtype in nulls.items()]
         passed = [rows[name] for name in _passed_on(rows)] if side == LEFT else []
-        return pl.DataFrame([self._keys(rows), rows[TIME], *order, *self._values(side, rows), *padding, *passed])
+        results = pl.DataFrame([self._keys(rows), rows[TIME], *order, *self._values(side, rows), *padding, *passed])
+        return results if side == LEFT else self._with_right_traces(results, rows)
 
     def _keys(self, rows: pl.DataFrame) -> pl.Series:
         """Return the join key of each row as its record key."""

@@ -97,6 +97,12 @@ class StreamsConfig:
         at_least=1,
         doc="How many records of a captured backlog are applied to views at once. A transaction is never split.",
     )
+    traced_records: int = option(
+        "moldau.trace.records",
+        100_000,
+        at_least=1,
+        doc="With tracing: how many records' traces a process remembers, to link them to windows and joined rows.",
+    )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",
         60_000,

@@ -25,9 +25,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.owners import Owners, runs
 from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.runtime.state_restorer import pieces
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker_context import WorkerContext
-from moldau.worker.tracing import HEADER
 
 _PIECE_RECORDS = 1 << 16
 _MERGED_RECORDS = 1 << 13  # the most records in a piece from several partitions
@@ -53,11 +51,8 @@ class RecordFeeder:
 
     engine: StreamEngine
 
-    def __init__(
-        self, worker: WorkerContext, writer: TransactionalWriter, commit_before_compiling: Callable[[], bool]
-    ) -> None:
+    def __init__(self, worker: WorkerContext, commit_before_compiling: Callable[[], bool]) -> None:
         self._worker = worker
-        self._writer = writer
         self._commit_before_compiling = commit_before_compiling
         self._piece_bytes = _TABLE_PIECE_BYTES if any(step.is_table for step in worker.plan.steps) else _PIECE_BYTES
         self.parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
@@ -101,8 +96,6 @@ class RecordFeeder:
                 self._records_before_kernels -= sum(map(record_count, merged))
                 if self._records_before_kernels <= 0 and self._commit_before_compiling():
                     return ""
-            if self._worker.tracer is not None:
-                self._writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
             if len(merged) > 1:
                 records, owners = merged_columns(merged, uses_kernels=self._records_before_kernels <= 0)
             else:

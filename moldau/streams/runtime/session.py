@@ -9,6 +9,7 @@ exactly once, even if a process is killed.
 from __future__ import annotations
 
 import logging
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -97,7 +98,6 @@ class WorkerSession:
             identity.transactional_id,
             worker.refusals,
             worker.timeout,
-            worker.tracer,
             is_repeatable=assignor.is_cooperative,
         )
         self._ends_itself = worker.once and worker.ends_itself
@@ -111,7 +111,7 @@ class WorkerSession:
         )
         self._reader.stops_at_new_history = True  # the next session checks and restores the state again
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
-        self._feeder = RecordFeeder(worker, self.writer, self._commit_before_compiling)
+        self._feeder = RecordFeeder(worker, self._commit_before_compiling)
         self._follows_clock = any(isinstance(step.what, ClockFilterNode) for step in worker.plan.steps)
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
@@ -477,6 +477,8 @@ class WorkerSession:
             place: reached.get(place, self._processed[place]) for place in self.group.to_commit(self._engine.moved)
         }
         positions = [TopicPartition(*place, at, metadata=self._offset_metadata(place)) for place, at in offsets.items()]
+        if spans := self._engine.clock.spans:
+            spans.begin_commit()
         self._add_offsets(positions)
         self.writer.commit()
         self._committed_ms = time.time_ns() // 1_000_000
@@ -579,6 +581,8 @@ class WorkerSession:
     def _end(self, *, clean: bool) -> None:
         """Close the session's readers and writer, and leave the group."""
         self._engine.clock.user_loop.cancel()
+        if spans := self._engine.clock.spans:
+            spans.end(sys.exception())
         self._reader.close()
         self._barrier.close()
         self._bypassed.close()

@@ -7,7 +7,6 @@ records go to librdkafka at once.
 from __future__ import annotations
 
 import logging
-import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -35,7 +34,6 @@ from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
 from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
 from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
-from moldau.worker.tracing import HEADER, Span, Tracer
 
 logger = logging.getLogger("moldau.streams")
 
@@ -67,7 +65,6 @@ class TransactionalWriter:
         transactional_id: str,
         refusals: RejectedRecords,
         timeout: TransactionTimeout,
-        tracer: Tracer | None,
         *,
         is_repeatable: bool,
     ) -> None:
@@ -82,13 +79,10 @@ class TransactionalWriter:
         self._offset_calls = TimedCalls("send offsets")
         self._known_topic = ""
         self._report = refusals.delivered if refusals.needs_reports else None
-        self._app = app
         self._connection = connection
         self._transactional_id = transactional_id
         self._refusals = refusals
         self._timeout = timeout
-        self._tracer = tracer
-        self._span: Span | None = None  # the tracing span that covers the work of the next commit
         self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
         self._writes: list[Iterable[tuple[Any, ...]]] = []  # the records that librdkafka got; iterable only once
         self.in_transaction = False
@@ -222,8 +216,6 @@ class TransactionalWriter:
             if reason := self._refusals.reason(suspect, timestamp):
                 raise self._rejected(topic, reason)
             self._flush()
-        if self._tracer is not None:
-            headers = [*(pair for pair in headers or () if pair[0] != HEADER), (HEADER, self.traced(()).traceparent)]
         size = _WRITE_BYTES + len(key or b"") + len(value or b"")
         try:
             if not self.in_transaction:
@@ -290,10 +282,10 @@ class TransactionalWriter:
     ) -> int:
         """Write records in bulk, without a Python call for each, and return how many were written.
 
-        Writing stops at the first problem, and nothing is written if records need buffering, tracing or individual
+        Writing stops at the first problem, and nothing is written if records need buffering or individual
         checks. The caller passes the remaining records to `write`, which waits or reports the error.
         """
-        if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
+        if self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
         needs_size = not times or self.can_repeat or self._size + _WRITE_BYTES * len(keys) < self._small_bytes
         size = sum(map(len, filter(None, chain(keys, values)))) if needs_size else 0
@@ -381,7 +373,6 @@ class TransactionalWriter:
         self.in_transaction = False
         self._refusals.committed()
         self._report = self._refusals.delivered if self._refusals.needs_reports else None
-        self._end_span(None)
 
     @property
     def can_repeat(self) -> bool:
@@ -425,22 +416,9 @@ class TransactionalWriter:
         send = partial(self._producer.send_offsets_to_transaction, positions, group, _OFFSETS_S)
         self._offset_calls.run(_OFFSETS_S + _GRACE_S, send)
 
-    def traced(self, parents: Iterable[bytes | None]) -> Span:
-        """Return the tracing span of the next commit. If there is none yet, start it with these trace parents."""
-        assert self._tracer is not None
-        if self._span is None:
-            self._span = self._tracer.start(f"process {self._app}", parents, messaging__operation__type="process")
-        return self._span
-
-    def _end_span(self, error: BaseException | None) -> None:
-        if self._span is not None:
-            self._span.end(error)
-            self._span = None
-
     def close(self, *, clean: bool) -> None:
         """Abort the open transaction."""
         self._offset_calls.close()
-        self._end_span(sys.exc_info()[1])
         try:
             if self.in_transaction and self._direct.allows_abort:
                 self._producer.abort_transaction(_REQUEST_TIMEOUT_S if clean else 1.0)

@@ -216,6 +216,8 @@ class StreamWorker(WorkerContext):
         self._close_stores()
         memory = MemoryBudget(self.options.memory_bytes, self.directory)
         clock = EngineClock(once=self.once, budget=self._budget, user_loop=self._user_loop, size_limit=size_limit)
+        if self.tracer is not None:
+            clock.trace_with(self.tracer, self.plan.app, self.options.traced_records)
         engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
         engine.write_many = session.writer.write_many
         engine.write_changes = session.writer.write_changes

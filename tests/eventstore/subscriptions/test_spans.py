@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from sqlalchemy import create_engine, event, text
 
-from moldau.eventstore import Projection, Recorded, Store, Subscription
+from moldau.eventstore import ProcessManager, Projection, Recorded, Store, Subscription
 from moldau.worker.tracing import Tracer
 from tests.support.apps.event_store_connections import Logs, Run
-from tests.support.apps.subscription_shop import EVENTS, Changed, Noted
+from tests.support.apps.subscription_shop import EVENTS, Changed, Deposit, Noted, accounts
+from tests.support.traces import current_request, in_request
 
 
 def traced(store: Store) -> InMemorySpanExporter:
@@ -55,7 +59,10 @@ def test_with_keys_spans_omit_the_messages_of_errors(run: Run, tmp_path: Path) -
         store = Store("shop", EVENTS, keys="sqlite://", log=logs())
         exporter = traced(store)
         async with store:
-            await store.append("a", [Noted("PLANTED")])
+            with in_request(1):
+                await store.append("a", [Noted("PLANTED")])
+            page = await store.parts.log.fetch(store.parts.log.partition_of("a"), 0)
+            assert page.traces[0].endswith("vendor=1")  # and no baggage
             await it.run(store, once=True)
             with pytest.raises(ValueError, match="PLANTED"):
                 await view.run(store, f"sqlite:///{tmp_path}/view.db", once=True)
@@ -64,3 +71,75 @@ def test_with_keys_spans_omit_the_messages_of_errors(run: Run, tmp_path: Path) -
         assert "PLANTED" not in "".join(each.to_json() for each in spans)
 
     run(case)
+
+
+async def request(store: Store, number: int) -> None:
+    with in_request(number):
+        await store.append(str(number), [Noted()])
+
+
+@pytest.mark.parametrize("backend", ["memory"])
+def test_parked_events_are_replayed_in_their_traces(run: Run, tmp_path: Path) -> None:
+    subscription = Subscription("n", retries=0)
+    view = Projection("v", [], max_parked=9)
+    database = f"sqlite:///{tmp_path}/view.db"
+    seen = None
+
+    @subscription.on(Noted)
+    @view.on(Noted)
+    def handle(*arguments) -> None:
+        seen.append((arguments[-1].stream, current_request()))  # fails until the list exists
+
+    async def case(logs: Logs) -> None:
+        nonlocal seen
+        store = Store("shop", EVENTS, log=logs())
+        traced(store)
+        async with store:
+            await asyncio.gather(request(store, 1), request(store, 2))
+            await subscription.run(store, once=True)
+            await view.run(store, database, once=True)
+            seen = []
+            assert await subscription.replay(store) == await view.replay(database) == 2
+            await subscription.run(store, once=True)
+            await view.run(store, database, once=True)
+
+    run(case, 1)
+    assert sorted(seen) == [("1", 1), ("1", 1), ("2", 2), ("2", 2)]
+
+
+@pytest.mark.parametrize("backend", ["memory"])
+def test_a_command_and_an_async_handlers_statement_are_in_their_trace(run: Run, tmp_path: Path) -> None:
+    manager = ProcessManager("m")
+    view = Projection("v", [])
+    engine = create_engine(f"sqlite:///{tmp_path}/view.db")
+    seen = {}
+
+    @manager.on(Noted)
+    def deposit(process, recorded: Recorded) -> None:
+        process.send(accounts, "account", Deposit(int(recorded.stream)))
+        process.set_timeout("later", timedelta(0))
+
+    manager.on_timeout("later")(lambda process: process.finish())
+
+    @view.on(Changed)
+    async def select(database, recorded: Recorded) -> None:
+        await database.execute(text(f"VALUES ({recorded.event.amount})"))
+
+    @event.listens_for(engine, "before_execute")
+    def instrument(_connection, statement, *_) -> None:
+        if str(statement).startswith("VALUES"):
+            seen[str(statement)] = current_request()
+
+    async def case(logs: Logs) -> None:
+        store = Store("shop", EVENTS, log=logs())
+        exporter = traced(store)
+        async with store:
+            await asyncio.gather(request(store, 1), request(store, 2))
+            for _ in range(2):
+                await manager.run(store, once=True)
+            await view.run(store, engine, once=True)
+        assert [span.parent for span in exporter.get_finished_spans() if span.name == "timeout m"] == [None, None]
+
+    run(case, 1)
+    engine.dispose()
+    assert seen == {"VALUES (1)": 1, "VALUES (2)": 2}

@@ -47,7 +47,7 @@ class Program:
         self.connection = connection
         self.name = name
         timeout = TransactionTimeout(connection.settings)
-        self.writer = TransactionalWriter(name, connection, name, RejectedRecords(), timeout, None, is_repeatable=True)
+        self.writer = TransactionalWriter(name, connection, name, RejectedRecords(), timeout, is_repeatable=True)
         self.writer.open(name)
         with closing(Consumer({"group.id": name, "log_level": 0})) as consumer:
             self._group = consumer.consumer_group_metadata()

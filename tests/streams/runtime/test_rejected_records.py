@@ -87,7 +87,7 @@ def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> N
     connection, rejected = Mock(), RejectedRecords()
     connection.producer.return_value.flush = flush
     rejected.suspects[fingerprint("out", None, b"value")] = "too large"
-    writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), None, is_repeatable=False)
+    writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), is_repeatable=False)
     with pytest.raises(WriteFailed, match="fenced"):
         writer.write("out", None, b"value")
 
@@ -122,7 +122,7 @@ def test_an_oversized_header_does_not_fail_records_with_the_same_key_and_value(t
 
         def write(trace: bytes) -> None:
             timeout = TransactionTimeout({})
-            writer = TransactionalWriter("app", connection, "id", rejected, timeout, None, is_repeatable=False)
+            writer = TransactionalWriter("app", connection, "id", rejected, timeout, is_repeatable=False)
             writer._replace_producer()
             writer.write("out", b"key", b"ping", headers=[("trace", trace)])
             writer.commit()

@@ -12,7 +12,7 @@ from moldau.streams.runtime.transactional_writer import TransactionalWriter
 
 def writer_and_produce(rejected):
     connection = Mock()
-    writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), None, is_repeatable=True)
+    writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), is_repeatable=True)
     return writer, connection.producer.return_value.produce
 
 

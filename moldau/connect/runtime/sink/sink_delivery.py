@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 from confluent_kafka import Message
 
+from moldau.client.consumer.headers import all_headers, headers_of
+from moldau.client.trace_headers import trace_of
 from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
@@ -20,7 +22,8 @@ from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.offset_check import history_epochs, last_records
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
-from moldau.worker.tracing import HEADER, Tracer
+from moldau.connect.traced_sink import TracedSink
+from moldau.worker.tracing import Tracer
 from moldau.worker.user_code import require_sync
 
 
@@ -56,6 +59,8 @@ class SinkDelivery:
         self._dead = dead
         self._target = target
         self._tracer = tracer
+        if isinstance(sink, TracedSink):
+            sink.tracer = tracer
         # The batch that is being written, and the function that waits for its result.
         self._in_flight: tuple[_Batch, Callable[[], None]] | None = None
 
@@ -70,7 +75,7 @@ class SinkDelivery:
         self.await_in_flight()
         try:
             for message, failure in failures:
-                self._dead.take(message, failure)
+                self._skip(message, failure)
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
@@ -138,7 +143,7 @@ class SinkDelivery:
                     require_sync(finish, "the function that begin_put returns")
                     self._in_flight = batch, finish
                 else:
-                    self._trace(self._tracer, batch.records)
+                    self._trace(self._tracer, batch)
                     self._in_flight = batch, lambda: None
         except BadRecords as bad:
             self._send_without(bad, batch)
@@ -178,7 +183,7 @@ class SinkDelivery:
             if id(message) not in taken:
                 taken.add(id(message))
                 failure = Failure(FailureStage.TASK_PUT, BadRecords({index: why}), f"the target rejects it: {why}")
-                self._dead.take(message, failure)
+                self._skip(message, failure)
                 if self._sink.stores_offsets:
                     self._dead.flush()
 
@@ -196,12 +201,20 @@ class SinkDelivery:
             first = next(index for index, message in enumerate(sources) if id(message) in reasons)
             self._write_before_failure(records[:first], sources[:first])
         for message, why in reasons.values():
-            self._dead.take(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
+            self._skip(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
         rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
         self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
 
-    def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
-        """Write the records to the sink inside a tracing span."""
-        parents = (value for record in records for name, value in record.headers if name == HEADER)
-        with tracer.start(f"process {self._sink.name}", parents, messaging__operation__type="process"):
-            self._sink.put(records)
+    def _trace(self, tracer: Tracer, batch: _Batch) -> None:
+        """Write a batch to the sink in its spans. The messages have the traces even if a transform drops headers."""
+        traces = list(map(trace_of, all_headers(batch.sources)))
+        with tracer.batch(f"process {self._sink.name}", traces, messaging__operation__type="process"):
+            self._sink.put(batch.records)
+
+    def _skip(self, message: Message, failure: Failure) -> None:
+        """Pass a failed message to the dead letter queue, and show the failure in the message's trace."""
+        if self._tracer is not None and (trace := trace_of(headers_of(message))):
+            span = self._tracer.child(f"reject {self._sink.name}", trace)
+            span.is_private = True  # The error may quote other records of the batch.
+            span.end(failure.error)
+        self._dead.take(message, failure)

@@ -32,6 +32,7 @@ from moldau.client.cuts.format import cut_topic
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
 from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.net.tls_renewal import TlsWatch
+from moldau.client.trace_headers import trace_of, with_trace
 from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.connector import SourceConnector, StoredStop
 from moldau.connect.destinations import Destinations
@@ -50,7 +51,7 @@ from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, T
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
-from moldau.worker.tracing import HEADER, Tracer
+from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
@@ -389,7 +390,7 @@ class SourceTask:
             return False  # The batch's offset is not stored, so the next start reads the batch again.
         self._new_topics.ensure(_topics(records))
         self._begin()
-        if self._tracer is None:
+        if self._tracer is None or not records:
             self._produce(records)
         else:
             self._trace(self._tracer, records)
@@ -405,13 +406,14 @@ class SourceTask:
             self._in_transaction = True
 
     def _trace(self, tracer: Tracer, records: Sequence[SourceRecord]) -> None:
-        """Produce a batch with a trace header that links consumers' spans to its span."""
-        parents = (value for record in records for name, value in record.headers if name == HEADER)
-        with tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send") as span:
-            header = (HEADER, span.traceparent.encode())
-            others = ([pair for pair in record.headers if pair[0] != HEADER] for record in records)
+        """Produce a batch with a span for each of its traces. The records without a trace share a new one."""
+        traces = [trace_of(record.headers) for record in records]
+        with tracer.batch(f"send {self._config.name}", traces, messaging__operation__type="send") as spans:
             self._produce(
-                [structs.replace(record, headers=[*more, header]) for record, more in zip(records, others, strict=True)]
+                [
+                    structs.replace(record, headers=with_trace(record.headers, spans[trace].trace))
+                    for record, trace in zip(records, traces, strict=True)
+                ]
             )
 
     def _commit(self, source: SourceConnector) -> None:

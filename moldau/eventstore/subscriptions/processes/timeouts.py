@@ -34,6 +34,7 @@ from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker
 from moldau.eventstore.subscriptions.processes.shrinking import Shrinker
 from moldau.eventstore.subscriptions.processes.step_log import Timeout, Trigger
 from moldau.eventstore.subscriptions.processes.steps import REPAIR, ProcessSteps, Revealed
+from moldau.eventstore.subscriptions.spans import in_timeout_span
 from moldau.eventstore.subscriptions.start import Start
 from moldau.eventstore.subscriptions.table import StreamTable
 
@@ -256,7 +257,8 @@ class ProcessPartition(Handling):
         trigger = Trigger(
             reminder.step, timeout=reminder.name, partition=self._worker.partition, digest=reminder.digest
         )
-        call = partial(self._step, reminder.process, trigger)
+        step = partial(self._step, reminder.process, trigger)
+        call = partial(in_timeout_span, self._worker.context, reminder.name, step)
         if await self._worker.attempts.deliver(self._subject(reminder.process, reminder.name, reminder.step), call):
             await self._reminders.update(lambda: {key: None} if self._reminders.get(key) == reminder else {})
         del self._firing[key]

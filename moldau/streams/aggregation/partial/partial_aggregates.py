@@ -39,7 +39,7 @@ from moldau.streams.columnar.batch import CHANGE, KEY, ORIGIN, ROW, STREAM_TIME,
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import constant_column, frame_of, select_columns, take_columns, take_rows
 from moldau.streams.columnar.grouping import Groups, few_groups, first_rows, groups_of, sorted_by
-from moldau.streams.columnar.keys import canonical_column
+from moldau.streams.columnar.keys import canonical_column, group_keys
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregate_kinds import Algorithm
@@ -322,6 +322,10 @@ class Aggregator:
         """
         sums = (parts[name].to_numpy() for name in self._integer_sums)
         return any(column.max(initial=0) > _HUGE_SUM or column.min(initial=0) < -_HUGE_SUM for column in sums)
+
+    def record_keys(self, batch: ColumnBatch) -> pl.Series:
+        """Return the key of each record's group."""
+        return group_keys(pl.DataFrame(self._groups(batch.with_fields(self._fields))), nulls=self.has_nulls)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
         """Return the columns to group by. Without group expressions, that is the record key."""

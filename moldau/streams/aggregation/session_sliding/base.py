@@ -465,6 +465,11 @@ class DynamicWindows(ABC):
             metadata.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
         if any(headers):
             metadata.append(pl.Series(HEADERS, headers, pl.Binary))
+        if causes := self._context.clock.causes:
+            step = self._context.plan.step
+            causes.settle(step, self._context.clock.now_ms)
+            times = zip(frame[WINDOW_START], frame[WINDOW_END] + self._END_OFFSET, strict=True)
+            metadata = causes.attach(step, pl.DataFrame(metadata), zip(keys), times).get_columns()
         if not self._what.reduces:
             self._context.emit(frame.hstack(metadata))
             return

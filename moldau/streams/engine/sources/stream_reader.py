@@ -86,7 +86,7 @@ class StreamReader:
         self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
         self._table_rows: dict[int, TableRows] = {}
         self._needs_source_columns = reads_source_columns(flow.root)
-        self._needs_headers = needs_headers(flow.root)
+        self._needs_headers = needs_headers(flow.root) or flow.policy.clock.spans is not None
         self._warnings = warnings  # shared by all readers
         self._samples = sampling(17)  # selects the batches to check for renamed fields
 

@@ -128,10 +128,14 @@ class AggregationStage:
         if headers is not None:
             frame = frame.hstack([constant_column(HEADERS, headers, pl.Binary, frame.height)])
         batch = result_batch(frame, self.plan.step, self._now_ms)
+        if causes := self.flow.policy.clock.causes:
+            batch.frame = causes.attach_groups(self.plan.step, batch.frame, self._now_ms)
 
         def original(at: int) -> OriginalRecord:
             value = ValueSerde(batch.value).encode(batch.rows[at])
-            return OriginalRecord(self.plan.what.name, owner_at(owners, at), None, batch.frame[KEY][at], value, None)
+            key = batch.frame[KEY][at]
+            traced = batch.frame[HEADERS][at] if causes and HEADERS in batch.frame.columns else None
+            return OriginalRecord(self.plan.what.name, owner_at(owners, at), None, key, value, None, traced)
 
         self.flow.run(batch, DroppedRecords(self.flow.policy, len(batch), original), owners)
 
@@ -175,6 +179,8 @@ class MergeStage(Stage):
         except (msgspec.ValidationError, Broken) as error:
             reason = f"a value in its repartition topic has another type: {error}"
             raise StateMismatch(self._table.plan.what.name, reason) from None
+        if causes := self._table.flow.policy.clock.causes:
+            causes.receive(self._table.plan.step, records)
         self.add(parts, owners)
 
     def add(self, parts: pl.DataFrame, owners: Owners) -> None:

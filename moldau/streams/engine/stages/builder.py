@@ -83,7 +83,9 @@ class StageBuilder:
     def flow(self, root: Step, topic: str) -> Subtopology:
         """Create the subtopology that starts at `root`, and attach its aggregations, joins and operators."""
         engine, senders = self._engine, self._engine.partitions[topic]
-        write = engine.write if early_interval_of(root) is None else early_writer(engine.write, engine.clock)
+        write = engine.write_output
+        if early_interval_of(root) is not None:
+            write = early_writer(write, engine.clock)
         flow = Subtopology(root, write, self._policy(root), engine.formats, engine.missing_fields)
         flow.runner.replay = engine.admitted
         flow.sinks.write_many = engine.write_many if write is engine.write else None
@@ -163,5 +165,5 @@ class StageBuilder:
         engine, source = self._engine, self._plan.stream_of(root)
         updates = root.label in self._plan.sql_stages and not root.has_event_time
         return ErrorPolicy(
-            source, engine.write, engine.dropped, engine.clock, engine.recent_drops, engine.origins, updates
+            source, engine.write_output, engine.dropped, engine.clock, engine.recent_drops, engine.origins, updates
         )

@@ -42,6 +42,7 @@ from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, S
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleProgress
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.tracing.operators import note_input
 
 COMBINED_ROWS = 256  # Up to this many rows per partition, one run for all partitions is faster.
 _IDLE = TimeProgress(idle=True)
@@ -173,6 +174,8 @@ class OperatorStage(Stage):
             keys = frame[GROUP_KEY]
             keys = keys.drop_nulls() if keys.null_count() else keys
             self._key_forms.add(sender.input, *keys.head(SAMPLE_KEYS).to_list())
+        if causes := self._flow.policy.clock.causes:
+            note_input(causes, self.plan.step, frame)
         self._new.append(InputRows(sender, frame, owners))
 
     def report(self, partitions: Collection[int], report: ProgressReport) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from functools import partial
+from itertools import repeat
 
 import numpy as np
 import polars as pl
@@ -97,6 +98,8 @@ class CurrentJoin(_JoinOperator):
         keys, rows = frame[GROUP_KEY], frame[VALUE]
         if CANONICAL not in frame.columns or frame[CANONICAL].null_count():
             rows = self._results.output.sides[side].canonical(rows)
+        if causes := self._context.clock.causes:
+            causes.note(self._context.plan.step, frame, zip(repeat(side), rows))
         places, counts = summed(signs(frame), rows, keys)
         keys, rows = take_columns([keys, rows], places)
         changes = Changes(keys, rows, counts)
@@ -138,6 +141,8 @@ class MatchFinder(_JoinOperator):
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
         if side == LEFT and frame.height < FEW_ROWS and self._keeps_references(frame):
             return
+        if causes := self._context.clock.causes:
+            causes.note(self._context.plan.step, frame, zip(repeat(side), frame[KEY if side == LEFT else GROUP_KEY]))
         self._side, changes = side, Changes(frame[GROUP_KEY], frame[KEY if side == LEFT else VALUE], signs(frame))
         at = last_indexes(changes.keys, changes.rows) if side == LEFT else last_indexes(changes.keys)
         changes = changes.taken(at[~are_null(changes.keys)[at]])
@@ -165,4 +170,7 @@ class MatchFinder(_JoinOperator):
         packed = pack(np.full(len(at), 2), items).to_column()
         matches = deferred_values(lambda: list(map(Match, keys, rights)), len(at), json=partial(taken, packed))
         kinds = np.where(results.counts[at] > 0, ChangeKind.INSERT, ChangeKind.DELETE)
-        self._context.emit(change_frame(lefts, kinds, self._now_ms), matches)
+        frame = change_frame(lefts, kinds, self._now_ms)
+        if causes := self._context.clock.causes:
+            frame = causes.attach_sides(self._context.plan.step, frame, lefts, keys)
+        self._context.emit(frame, matches)

@@ -65,6 +65,8 @@ class JoinOutput:
 
     def emit(self, frame: pl.DataFrame, lefts: Rows, rights: Rows) -> None:
         """Emit one result for each record of `frame`, and report the new results that cannot be built."""
+        if causes := self._context.clock.causes:
+            frame = causes.attach_sides(self._context.plan.step, frame, lefts, rights)
         result, left = self._context.plan.step.value, self.sides[LEFT].lazy(lefts)
         if result is self._types[LEFT]:  # a semi or anti join
             self._context.emit(frame, left)

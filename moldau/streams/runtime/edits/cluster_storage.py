@@ -250,7 +250,7 @@ class ClusterStorage:
         refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
         self._lock.check()
         self._writer = TransactionalWriter(
-            app, self._connection, f"{app}-rebuild", refusals, timeout, None, is_repeatable=False
+            app, self._connection, f"{app}-rebuild", refusals, timeout, is_repeatable=False
         )
         self._writer.open()
         self.record_producer(f"{app}-rebuild")

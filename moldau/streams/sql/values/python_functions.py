@@ -17,6 +17,7 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.values.catalog import is_built_in, reason_of
 from moldau.streams.sql.values.conversions import carried_column, to_arrow
 from moldau.streams.sql.values.types import sql_type
+from moldau.streams.tracing.column_context import shared_span
 
 _TYPES = "int, float, str, bool, bytes, datetime, date, Decimal, UUID, an Enum, or a list or class of those"
 
@@ -41,7 +42,8 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
             kind.from_cells(carried_column(array, kind).to_list()) for kind, array in zip(kinds, arrays, strict=True)
         ]
         rows = zip(*columns, strict=True)
-        values = [None if any(row[index] is None for index in required) else function(*row) for row in rows]
+        with shared_span():
+            values = [None if any(row[index] is None for index in required) else function(*row) for row in rows]
         try:
             cells = [to_cell(result, value) for value in values] if result.is_exact else values
         except ValueError as error:
