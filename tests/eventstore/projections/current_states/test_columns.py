@@ -143,3 +143,19 @@ def test_handlers_and_further_stores_are_rejected() -> None:
 
     with pytest.raises(ValueError, match="exactly one store"):
         run()
+
+
+class Draft(msgspec.Struct, tag=True):
+    pass
+
+
+class Billed(msgspec.Struct, tag=True):
+    total: int
+
+
+def test_a_column_is_null_for_a_class_that_lacks_its_field() -> None:
+    def evolve(state: Draft | Billed, event: Paid) -> Draft | Billed:
+        return Billed(event.number) if event.number else state
+
+    view = StateProjection("totals", Decider(Draft, lambda *_: [], evolve), columns=["total"])
+    given(view, stream("a", Paid(5)), stream("b", Paid(0))).then_rows(view.table, {"total": 5}, {"total": None})

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
+import sqlite3
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any
@@ -12,10 +15,13 @@ import pytest
 from sqlalchemy import Engine, event
 
 from moldau.eventstore import Decider, KeysUnavailable, MemoryLog, Personal, StateProjection, Store, UnknownEvent
+from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.projections import runner
 from moldau.eventstore.projections.current_states import tables, updater
 from tests.eventstore.projections.journal import Noted, Paid, Sent, in_loop, shop
+from tests.support.apps.event_store_connections import Logs, Run
 from tests.support.scale import seed_range
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -244,3 +250,49 @@ async def test_an_asyncio_driver_works(database: Engine) -> None:
             await sheets().run(store, url, once=True)
         await sheets().wait_for(appended, database)
         assert await projected(sheets(), store, database) == {"a": (2, [1, 2])}
+
+
+@pytest.mark.parametrize("backend", ["native", pytest.param("kafka", marks=pytest.mark.external)])
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_a_running_view_follows_the_erasures_of_another_client(run: Run, database: Engine, tmp_path: Path) -> None:
+    keys = f"sqlite:///{tmp_path}/keys.db"
+    view = sheets()
+
+    def rows() -> dict[str, Any]:
+        with database.connect() as connection:
+            return {row.stream: row.state["entries"] for row in connection.execute(view.table.select())}
+
+    async def case(logs: Logs) -> None:
+        async with (
+            Store("shop", [Signed], keys=keys, log=logs()) as writer,
+            Store("shop", [Signed], keys=keys, log=logs()) as reader,
+            asyncio.TaskGroup() as tasks,
+        ):
+            running = tasks.create_task(view.run(reader, database))
+            for stream in "abc":
+                appended = await writer.append(stream, [Signed("ann", "Ann"), Signed("bob", "Bob")])
+                await view.wait_for(appended, database, timeout=60)
+            await writer.forget("ann")
+            await writer.delete("b")
+            await async_wait_until(lambda: rows() == {"a": ["?", "Bob"], "c": ["?", "Bob"]}, state=rows)
+            running.cancel()
+
+    run(case)
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+@in_loop
+async def test_the_stored_format_continues_without_a_reported_edit(
+    database: Engine, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    log = MemoryLog(now_ms=lambda: 1000)
+    log.identity = "0" * 32
+    await log.append("a", [EncodedEvent("signed", b'{"type":"signed","person":"ann","name":"Ann"}')], 0, "first")
+    with closing(sqlite3.connect(database.url.database)) as connection:
+        connection.executescript(Path(__file__).with_name("states_v1.sql").read_text())
+    async with Store("shop", [Signed, Paid], keys=f"sqlite:///{tmp_path}/keys.db", log=log) as store:
+        await store.append("a", [Paid(1)])
+        assert await projected(sheets(), store, database) == {"a": (2, ["Ann", 1])}
+        await store.forget("ann")
+        assert await projected(sheets(), store, database) == {"a": (2, ["?", 1])}
+    assert "edited" not in caplog.text
