@@ -28,7 +28,6 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_format import FORMATS
 from moldau.core.base.options import option, parse, table
 from moldau.core.base.properties import decode_properties, parse_properties
-from moldau.core.metadata.topics.topic_names import topic_name_problem
 
 _RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "mirrors")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
@@ -40,6 +39,7 @@ _REQUIRED = {
 }
 _SERVICE_KEYS = ("command", "env", "listener", "group", "reads", "writes", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # restricted, because the name is used in file names and URLs
+_TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
 _QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
 _SHELL_WORD = re.compile(r"&&?|\|\|?|\d?[<>]\S*|.*;|\$[A-Za-z_{(].*")
@@ -390,7 +390,7 @@ def _topic_list(name: str, key: str, value: Any) -> str:
     text = text_of(value, f"{name}: {key}")
     topics = [topic.strip() for topic in text.split(",")] if text else []
     for topic in topics:
-        if topic_name_problem(topic):
+        if not _TOPIC_NAME.fullmatch(topic):
             raise InvalidPlatform(name, key, f'{topic!r} is not a topic name: write a list such as ["orders"]')
     return ",".join(dict.fromkeys(topics))
 
