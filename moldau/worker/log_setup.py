@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import sys
 
 from moldau.core.base.errors import ConfigError
@@ -16,6 +17,9 @@ from moldau.core.base.log_format import FORMATS, LEVELS, MOLDAU_LOGGER, ConsoleF
 # The broker reads the same variables, as its settings moldau.log.format and moldau.log.level.
 FORMAT_VARIABLE = "MOLDAU_LOG_FORMAT"
 LEVEL_VARIABLE = "MOLDAU_LOG_LEVEL"
+
+_TRACE_ATTRIBUTE = "moldau_traceparent"
+_TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?P<trace_id>[0-9a-f]{32})-(?P<span_id>[0-9a-f]{16})-")
 
 
 def chosen_format() -> str:
@@ -58,6 +62,11 @@ def set_up_logging(*informative: str) -> None:
         logging.captureWarnings(True)
 
 
+def in_trace(traceparent: str) -> dict[str, str]:
+    """Return the `extra` argument for a log record that belongs to a trace, but is logged outside its spans."""
+    return {_TRACE_ATTRIBUTE: traceparent}
+
+
 def _chosen_level() -> int | None:
     name = os.environ.get(LEVEL_VARIABLE, "").strip().upper()
     if name and name not in LEVELS:
@@ -85,9 +94,11 @@ class _PartHandler(logging.Handler):
 
 
 class _TracedJsonFormatter(JsonFormatter):
-    """Adds the ids of the current OpenTelemetry span to each line."""
+    """Adds the ids of the current OpenTelemetry span, or those from `in_trace`, to each line."""
 
-    def context(self) -> dict[str, object]:
+    def context(self, record: logging.LogRecord) -> dict[str, object]:
+        if match := _TRACEPARENT.match(getattr(record, _TRACE_ATTRIBUTE, "")):
+            return dict(match.groupdict())
         current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
         if current_span is None:
             return {}

@@ -57,8 +57,8 @@ class JsonFormatter(logging.Formatter):
         super().__init__()
         self._broker: dict[str, object] = {} if node_id is None else {"broker": node_id}
 
-    def context(self) -> dict[str, object]:
-        """Return the fields that say where the current record comes from."""
+    def context(self, _record: logging.LogRecord) -> dict[str, object]:
+        """Return the fields that say where a record comes from."""
         return self._broker
 
     def format(self, record: logging.LogRecord) -> str:
@@ -67,7 +67,7 @@ class JsonFormatter(logging.Formatter):
             "level": LEVEL_NAMES.get(record.levelno, record.levelname),
             "logger": record.name,
             "message": record.getMessage(),
-            **self.context(),
+            **self.context(record),
         }
         if record.exc_info:
             fields["error"] = self.formatException(record.exc_info)

@@ -24,6 +24,7 @@ from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Ledger, Owner, Parked, parked_in
 from moldau.eventstore.writing.arguments import new_id
 from moldau.worker.failures import printable, reported_error
+from moldau.worker.log_setup import in_trace
 from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger("moldau.eventstore")
@@ -87,11 +88,11 @@ class Attempts:
 
         return bool(await self.ledger.update(as_owner))
 
-    async def deliver(self, subject: Parked, call: Call, replacing: Parked | None = None) -> bool:
+    async def deliver(self, subject: Parked, call: Call, replacing: Parked | None = None, trace: str = "") -> bool:
         """Run `call` with retries, and return whether it succeeded.
 
         `subject` describes the event. If the call keeps failing, `subject` is stored in the table of parked (failed)
-        events. It replaces the entry `replacing`, if that is given.
+        events. It replaces the entry `replacing`, if that is given. Failures are logged with the event's `trace`.
         """
         options = self._run.options
         backoff = Backoff(options.backoff, options.max_backoff)
@@ -103,12 +104,13 @@ class Attempts:
             if self._is_stopping:
                 await asyncio.Future()
             pause_s, text = backoff.failed(), self._describe(error)
-            self._report(subject, text, error, backoff.tries)
+            self._report(subject, text, error, backoff.tries, trace)
             if backoff.tries > options.retries or isinstance(
                 error, StillRunning | UnknownEvent | NeedsOperator | StreamDeleted
             ):
                 entry = structs.replace(subject, error=text, attempts=backoff.tries, time_ms=time.time_ns() // 10**6)
-                if await self._park_or_wait(entry, replacing, pause_s, may_retry=not isinstance(error, StillRunning)):
+                may_retry = not isinstance(error, StillRunning)
+                if await self._park_or_wait(entry, replacing, pause_s, may_retry=may_retry, trace=trace):
                     return False
             else:
                 await asyncio.sleep(pause_s)
@@ -174,7 +176,9 @@ class Attempts:
             return kind(f"the handler did not return within {timeout_s:g} s")
         return failure
 
-    async def _park_or_wait(self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool) -> bool:
+    async def _park_or_wait(
+        self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool, trace: str = ""
+    ) -> bool:
         """Store a failed event in the table of parked events, and return whether it was stored.
 
         If the table already has `max_parked` events, wait until it has room. With `may_retry`, wait only once and then
@@ -201,7 +205,7 @@ class Attempts:
             if may_retry:
                 return False
         run.status.newly_parked += 1
-        logger.error("subscription %s has parked %s: %s", run.name, _place(entry), entry.error)
+        logger.error("subscription %s has parked %s: %s", run.name, _place(entry), entry.error, extra=in_trace(trace))
         return True
 
     def _describe(self, error: BaseException) -> str:
@@ -212,12 +216,14 @@ class Attempts:
             text = f"{text.partition(f'{name}: ')[0]}{name} (no message: it may quote personal values)"
         return printable(text)
 
-    def _report(self, subject: Parked, text: str, error: BaseException, attempt: int) -> None:
+    def _report(self, subject: Parked, text: str, error: BaseException, attempt: int, trace: str) -> None:
         """Log a failed attempt, and record it in the subscription's status."""
         run = self._run
         record = None if subject.timeout else RecordPosition(run.parts.topic, subject.partition, subject.offset)
         run.status.attempt_failed(reported_error(text, record))
-        logger.warning("subscription %s, %s, attempt %d: %s", run.name, _place(subject), attempt, text)
+        logger.warning(
+            "subscription %s, %s, attempt %d: %s", run.name, _place(subject), attempt, text, extra=in_trace(trace)
+        )
         if not run.is_private:
             logger.debug("the handler's error", exc_info=error)
         elif logger.isEnabledFor(logging.DEBUG):

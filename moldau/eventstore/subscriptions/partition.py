@@ -368,7 +368,7 @@ class PartitionWorker:
             await self._backlog.note_held(delivery)
         elif not self._parked(delivery):
             entry = self._entry(delivery)
-            if not await self.attempts.deliver(entry, partial(self._handle, delivery, trace)):
+            if not await self.attempts.deliver(entry, partial(self._handle, delivery, trace), trace=trace):
                 await self._backlog.hold(entry, delivery)
         self._finish(delivery.order)
 
@@ -502,8 +502,9 @@ class PartitionWorker:
                 # If the event fails again, it must be parked exactly as before, so that the same events wait for it. So
                 # keep the entry's workflow instance (`process`) and its place in a split record (`part`).
                 subject = structs.replace(subject, process=entry.process, part=entry.part, parts=entry.parts)
-            handle = partial(self._handle, delivery, await traces.of(delivery.stored))
-            if not await self.attempts.deliver(subject, handle, replacing=entry):
+            trace = await traces.of(delivery.stored)
+            handle = partial(self._handle, delivery, trace)
+            if not await self.attempts.deliver(subject, handle, replacing=entry, trace=trace):
                 await self._backlog.hold(successor := subject, delivery)
                 break
         if not is_found:

@@ -21,6 +21,9 @@ def confirm(recorded):
     print("printed")
     raise ValueError("no address")
 if __name__ == "__main__":
+    from opentelemetry import trace
+    from opentelemetry.sdk.trace import TracerProvider
+    trace.set_tracer_provider(TracerProvider())
     store.append("order-1", [Placed()])
 """
 PLATFORM = """
@@ -54,3 +57,5 @@ def test_every_line_of_the_output_is_json(tmp_path):
     own = {(line["logger"], line["message"]) for line in lines if line.get("part") == "subscriptions.mails"}
     assert own >= {("shop", "sending"), ("output", "printed")}
     assert any("broker" in line for line in lines)
+    failed, parked = (line for line in lines if line["logger"] == "moldau.eventstore" and "order-1" in line["message"])
+    assert failed["trace_id"] == parked["trace_id"]
