@@ -5,7 +5,6 @@ Each subscriber decodes its own events, so none sees the changes that another ma
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
 from uuid import UUID
@@ -80,8 +79,8 @@ class LiveFeed:
         before, after = base.offsets[: chunk.partition], base.offsets[chunk.partition + 1 :]
         done = 0
         while done < len(chunk.events):
-            if done:
-                await asyncio.sleep(0)
+            if len(chunk.events) > size:
+                await reader.wait_for_turn()
             generation = parts.generation
             events: list[Recorded] = []
             for stored in await reader.reveal(chunk.events[done : done + size]):

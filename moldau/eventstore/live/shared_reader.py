@@ -14,6 +14,8 @@ from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 
+BACKLOGS_PER_TURN = 32  # how many subscribers with a backlog may decode in one iteration of the event loop
+
 _Decryption = asyncio.Task[Sequence[StoredEvent]]
 _DecryptionKey = tuple[int, tuple[StoredEvent, ...]]
 
@@ -29,6 +31,7 @@ class SharedReader:
         self._catch_up_log = parts.log.fork()
         self._partitions: dict[int, SharedPartition] = {}
         self._decryptions: dict[_DecryptionKey, _Decryption] = {}
+        self._turns = asyncio.Semaphore(BACKLOGS_PER_TURN)
 
     def add(self, subscriber: Subscriber, position: Position) -> None:
         """Start to fill a subscriber's buffer from `position`, in the partitions that hold its streams."""
@@ -57,6 +60,11 @@ class SharedReader:
 
     def place_of(self, cursor: Cursor) -> Place:
         return self._partitions[cursor.partition].place_of(cursor)
+
+    async def wait_for_turn(self) -> None:
+        """Let other tasks run. Thousands of backlogs would otherwise make each iteration of the loop take seconds."""
+        async with self._turns:
+            await asyncio.sleep(0)
 
     async def reveal(self, events: Sequence[StoredEvent]) -> Sequence[StoredEvent]:
         """Decrypt events. Concurrent calls for the same events share the work and the queries for keys."""

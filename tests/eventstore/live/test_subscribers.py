@@ -23,7 +23,7 @@ from moldau.eventstore import (
     SyncStore,
     UnknownEvent,
 )
-from moldau.eventstore.live import shared_partition
+from moldau.eventstore.live import shared_partition, shared_reader
 from moldau.eventstore.live.live_feed import LiveFeed, new_subscriber
 from tests.support.apps.accounts import Deposited
 from tests.support.waiting import async_wait_until
@@ -102,6 +102,20 @@ def test_a_stalled_subscriber_keeps_a_bounded_buffer_and_misses_nothing():
         assert sum(len(chunk.events) for chunk in stalled.chunks) == 4
         assert stalled.cursors[0].unfinished() is None
         assert [(await anext(slow))[0].event.amount for _ in range(1, 50)] == list(range(1, 50))
+
+    with_store(case)
+
+
+def test_backlogs_let_a_single_event_pass(monkeypatch):
+    monkeypatch.setattr(shared_reader, "BACKLOGS_PER_TURN", 1)
+
+    async def case(store, _):
+        await store.append("a", [Deposited(1)] * 40)
+        await store.append("b", [Deposited(1)])
+        backlogs = [asyncio.ensure_future(anext(store.subscribe())) for _ in range(20)]
+        await next_of([store.subscribe(streams=["b"])])
+        assert sum(each.done() for each in backlogs) < 5
+        await asyncio.gather(*backlogs)
 
     with_store(case)
 
