@@ -124,6 +124,7 @@ nav:
       - eventstore/index.md
       - eventstore/events.md
       - eventstore/sync.md
+      - eventstore/live.md
       - eventstore/states.md
       - eventstore/projections.md
       - eventstore/subscriptions.md
