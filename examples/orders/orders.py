@@ -53,6 +53,10 @@ class Expire(BaseModel):
 
 class Order(BaseModel, frozen=True):
     status: str = "not placed"
+    customer: str = ""
+    email: str = ""
+    sku: str = ""
+    quantity: int = 0
 
 
 def decide(command: Place | Pay | Cancel | Expire, order: Order) -> list[Placed | Paid | Cancelled]:
@@ -70,8 +74,10 @@ def decide(command: Place | Pay | Cancel | Expire, order: Order) -> list[Placed 
     raise NotAllowed(f"the order is {order.status}")
 
 
-def evolve(_order: Order, event: Placed | Paid | Cancelled) -> Order:
-    return Order(status={Placed: "open", Paid: "paid", Cancelled: "cancelled"}[type(event)])
+def evolve(order: Order, event: Placed | Paid | Cancelled) -> Order:
+    if isinstance(event, Placed):
+        return Order(status="open", **event.model_dump())
+    return order.model_copy(update={"status": "paid" if isinstance(event, Paid) else "cancelled"})
 
 
 ORDERS = Decider(Order, decide, evolve)

@@ -3,7 +3,7 @@
 from orders import FORGOTTEN, ORDERS, Cancelled, Expire, NotAllowed, Paid, Pay, Placed
 from payments import PAYMENTS, TIME_TO_PAY
 from stock import STOCK, Received, Release, Reserve, Reserved
-from views import VIEW, orders
+from views import VIEW
 
 from moldau.eventstore import Forgotten
 from moldau.eventstore.testing import given, stream
@@ -41,4 +41,4 @@ def test_a_payment_ends_the_timeout() -> None:
 
 def test_the_view_forgets_an_address() -> None:
     scenario = given(VIEW, stream("order-1", PLACED, PAID)).when(Forgotten("c1"))
-    scenario.then_rows(orders, {"id": "1", "email": FORGOTTEN, "status": "paid"})
+    assert [row["state"]["email"] for row in scenario.rows(VIEW.table)] == [FORGOTTEN]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
 import uuid
@@ -14,9 +15,11 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
+from playwright.sync_api import expect
 
 from tests.support.brokers.ports import free_port
 from tests.support.cli.projects import running
+from tests.support.console.browser import Chromium
 from tests.support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "orders"
@@ -30,8 +33,10 @@ class Service:
     def __init__(self) -> None:
         self.port = free_port()
 
-    def __call__(self, method: str, path: str, body: Any = None, key: str = "") -> tuple[int, Any]:
+    def __call__(self, method: str, path: str, body: Any = None, key: str = "", etag: str = "") -> tuple[int, Any]:
         headers = {"Content-Type": "application/json", **({"Idempotency-Key": key} if key else {})}
+        if etag:
+            headers["If-Match"] = etag
         data = None if body is None else json.dumps(body).encode()
         try:
             response = urlopen(Request(f"http://127.0.0.1:{self.port}{path}", data, headers, method=method), timeout=60)
@@ -50,10 +55,10 @@ class Service:
 
 
 @contextmanager
-def started(data: Path, payment_s: int) -> Iterator[Service]:
+def started(data: Path, payment_s: int, *flags: str, project: Path = EXAMPLE) -> Iterator[Service]:
     service = Service()
     variables = {"PLATFORM_DATA": str(data), "ORDERS_PORT": str(service.port), "ORDERS_PAYMENT_SECONDS": str(payment_s)}
-    with running([sys.executable, "-m", "moldau", "up", "--without=console"], EXAMPLE, data, variables):
+    with running([sys.executable, "-m", "moldau", "up", "--without=console", *flags], project, data, variables):
         wait_until(service.is_up, "the service responds", timeout_s=100)
         yield service
 
@@ -98,3 +103,33 @@ def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> 
         wait_until(lambda: ask.available() == 1, "the stock is released", timeout_s=100)
         assert ask("GET", "/orders/2")[1] == {"status": "cancelled"}
         assert ask("POST", "/orders/2/payment", {"reference": "p2"})[0] == 409
+
+
+@pytest.mark.timeout(300)
+def test_an_open_page_follows_its_order_across_a_restart(tmp_path: Path) -> None:
+    project = shutil.copytree(EXAMPLE, tmp_path / "project", ignore=shutil.ignore_patterns("data"))
+    output = tmp_path / "up.out"
+    with Chromium() as browser, browser.tab() as tab:
+        with started(tmp_path / "data", 900, "--watch", project=project) as ask:
+            order, status = f"http://127.0.0.1:{ask.port}/orders/1", tab.page.get_by_role("status")
+            tab.page.goto(f"{order}/page")
+            expect(status).to_have_text("not placed")
+            ask("POST", "/stock/tea", {"quantity": 3})
+            ask("POST", "/orders/1", ANN)
+            expect(status).to_have_text("open")
+            etag = tab.page.request.get(order).headers["etag"]
+
+            with (project / "api.py").open("a") as code:
+                code.write("EDITED = True\n")
+            wait_until(lambda: output.read_text().count("Uvicorn running") == 2, "the restart", timeout_s=100)
+            with tab.page.expect_request("**/cancellation") as sent:
+                tab.page.get_by_role("button").click()
+            assert sent.value.headers["if-match"] == etag
+            expect(status).to_have_text("cancelled")
+            assert ask("POST", "/orders/1/payment", {"reference": "p1"}, etag=etag)[0] == 412
+            assert ask("POST", "/orders/1/payment", {"reference": "p1"}, etag="nonsense")[0] == 422
+        tab.page.close()
+        tab.errors = [error for error in tab.errors if "ERR_CONNECTION_REFUSED" not in error]
+    # Both stops had an open event stream. uvicorn logs an error if it has to cancel one.
+    assert output.read_text().count("Application shutdown complete") == 2
+    assert "ERROR" not in output.read_text()
