@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import Counter
 from contextlib import AsyncExitStack, aclosing, suppress
 
 import pytest
@@ -46,6 +45,7 @@ class Follower:
         self.received = set(received)
         self.position = position
         self.partition_of = store.parts.log.partition_of
+        self.has_dense_offsets = isinstance(store.parts.log, MemoryLog)
         self.events = store.subscribe(after=position, streams=streams, buffer_bytes=buffer_bytes)
 
     def missing(self):
@@ -59,10 +59,18 @@ class Follower:
             partition = self.partition_of(recorded.stream)
             number = next(each for each in missing if self.partition_of(self.written[each]) == partition)
             assert (recorded.stream, recorded.event.amount) == (self.written[number], number)
-            assert recorded.version == Counter(self.written[: number + 1])[recorded.stream]
+            assert recorded.version == self.written[: number + 1].count(recorded.stream)
             missing.remove(number)
             self.received.add(number)
             self.position = Position.parse(str(recorded.position))
+            if self.has_dense_offsets:
+                assert all(self.is_ahead(each) for each in missing[:3]), "resuming here would skip an event"
+
+    def is_ahead(self, number):
+        partition = self.partition_of(self.written[number])
+        earlier = self.written[:number]
+        offset = sum(earlier.count(stream) for stream in STREAMS if self.partition_of(stream) == partition)
+        return offset >= self.position.offsets[partition]
 
 
 async def require_lost(store, position):
