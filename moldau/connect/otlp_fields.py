@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+GRPC_EXPORT_METHOD = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
+
 RECORD_ATTRIBUTES = "otlp_attributes"
 PRECISE_TIME = "time_unix_nano"  # this field is present only if the time is more precise than `timestamp`
 BODY_FORMAT = "otlp_body"  # how a non-string body is stored in `message`: "json", "bytes" or "escaped_bytes"

@@ -75,7 +75,7 @@ class Connection:
         self._budget = budget
         self._timeout_s = self._patience_s = timeout_s
         self._end_s: float | None = None
-        self._ready: asyncio.Future[bool] | None = None
+        self._waits: set[asyncio.Future[bool]] = set()  # One read and one write may wait at the same time.
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
         # Send no session tickets. A sender that closes without reading them would reset the connection and lose data.
@@ -128,7 +128,8 @@ class Connection:
             # The protocol has no responses, so announce the stop by closing the sending side. rsyslog notices that
             # before its next write, and keeps its messages for a retry.
             self.end_writing()
-        self._wake(True)
+        for ready in self._waits:
+            _wake(ready, True)
 
     def end_writing(self) -> None:
         """Shut down the socket's sending side, to tell the sender that the connection is ending.
@@ -161,12 +162,14 @@ class Connection:
         loop, descriptor, began_s = asyncio.get_running_loop(), self._socket.fileno(), time.monotonic()
         is_ending = self._end_s is not None
         wait_s = _QUIET_S if is_ending else self._patience_s if timed else None
-        self._ready = loop.create_future()
-        timer = None if wait_s is None else loop.call_later(wait_s, self._wake, False)
-        (loop.add_writer if writes else loop.add_reader)(descriptor, self._wake, True)
+        ready: asyncio.Future[bool] = loop.create_future()
+        self._waits.add(ready)
+        timer = None if wait_s is None else loop.call_later(wait_s, _wake, ready, False)
+        (loop.add_writer if writes else loop.add_reader)(descriptor, _wake, ready, True)
         try:
-            is_ready = await self._ready
+            is_ready = await ready
         finally:
+            self._waits.remove(ready)
             (loop.remove_writer if writes else loop.remove_reader)(descriptor)
             if timer is not None:
                 timer.cancel()
@@ -176,7 +179,8 @@ class Connection:
                 raise TimeoutError(f"the request took more than request.timeout.ms={self._timeout_s * 1000:.0f}")
         return is_ready
 
-    def _wake(self, is_ready: bool) -> None:
-        """End the current wait for the socket. `is_ready` is False if the wait timed out."""
-        if self._ready is not None and not self._ready.done():
-            self._ready.set_result(is_ready)
+
+def _wake(ready: asyncio.Future[bool], is_ready: bool) -> None:
+    """End a wait for the socket. `is_ready` is False if the wait timed out."""
+    if not ready.done():
+        ready.set_result(is_ready)

@@ -30,7 +30,11 @@ class Endpoint(NamedTuple):
 
     @property
     def is_tls(self) -> bool:
-        return self.scheme in ("tls", "https")
+        return self.scheme in ("tls", "https", "grpcs")
+
+    @property
+    def is_grpc(self) -> bool:
+        return self.scheme in ("grpc", "grpcs")
 
     @property
     def is_udp(self) -> bool:

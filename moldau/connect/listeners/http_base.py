@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import ClassVar
 
 from moldau.connect.listeners.event_counters import EventCounters
@@ -19,7 +20,7 @@ class HttpListenerSource(ListenerSource):
     """The base class of listeners that receive HTTP requests. A subclass sets `body_format`."""
 
     body_format: ClassVar[type[BodyFormat]]
-    schemes = ("http", "https")
+    schemes: ClassVar[Sequence[str]] = ("http", "https")
     credential = "tokens"
     events = ("rejected_requests", "deferred_requests", *EVENT_COUNTERS)
 
@@ -39,9 +40,11 @@ class HttpListenerSource(ListenerSource):
         records_bytes = self.queue_bytes + _RECORDS_PER_REQUEST_BYTE * self.request_bytes
         return self.body_format(values, self._own_fields, self.request_bytes, records_bytes)
 
+    def _protocol(self) -> HttpProtocol:
+        return HttpProtocol(self._format(), self._tokens(), self.request_bytes, self.ack_timeout_ms / 1000)
+
     def _handlers(self) -> Handlers:
-        protocol = HttpProtocol(self._format(), self._tokens(), self.request_bytes, self.ack_timeout_ms / 1000)
-        return Handlers(protocol.serve)
+        return Handlers(self._protocol().serve)
 
     def _problems(self) -> dict[str, str]:
         return {} if all(self._tokens()) else {"tokens": "a token must not be empty"}

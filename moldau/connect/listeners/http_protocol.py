@@ -29,6 +29,10 @@ _HEAD_BYTES = 32 << 10
 _LINGER_S = 2.0
 _RETRY_AFTER = (("retry-after", "1"),)
 _GZIP = ("gzip", "x-gzip", "deflate")
+_NOT_HTTP2 = (
+    "this port expects HTTP/1.1, not gRPC or HTTP/2; set OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf, "
+    "or send to a grpc:// address in the `listeners` of an OtlpSource"
+)
 
 
 class Request(NamedTuple):
@@ -90,6 +94,14 @@ class HttpProtocol:
             parser.start_next_cycle()
             connection.completed()
 
+    def authenticate(self, authorization: str) -> None:
+        """Raise Rejected if the listener has tokens, and this value of the header Authorization has none of them."""
+        scheme, _, token = authorization.partition(" ")
+        matches = [hmac.compare_digest(token.strip().encode("latin-1", "replace"), valid) for valid in self.tokens]
+        if self.tokens and (scheme.lower() != "bearer" or not any(matches)):
+            why = "the request needs the header `Authorization: Bearer TOKEN` with a valid token"
+            raise Rejected(401, why, [("www-authenticate", "Bearer")])
+
     async def _exchange(self, server: Server, connection: Connection, parser: h11.Connection) -> bool:
         """Read one request, store its records and respond. Return whether the connection can be used again."""
         request, status = Request("", "", connection.sender), 200
@@ -99,16 +111,19 @@ class HttpProtocol:
             head = await _next_event(connection, parser)
             if not isinstance(head, h11.Request):
                 return False
+            if head.method == b"PRI":
+                # Respond in HTTP/1.1. After a GOAWAY frame, gRPC senders would reconnect without a pause.
+                raise Rejected(505, _NOT_HTTP2)
             fields = {name.decode(): value.decode("latin-1") for name, value in head.headers}
             media_type = fields.get("content-type", "").partition(";")[0].strip().lower()
             charset = fields.get("content-type", "").lower().partition("charset=")[2].partition(";")[0].strip(' "')
             request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender, charset)
             self._check(server, head.method, request, fields)
             is_gzip = fields.get("content-encoding", "").lower() in _GZIP
-            items = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
+            items = await self.store(server, connection, request, await self._body(connection, parser), is_gzip)
             media_type, body = self.format.success(request, items)
         except (Rejected, Malformed, h11.RemoteProtocolError) as error:
-            status, headers = _status_of(error), getattr(error, "headers", ())
+            status, headers = status_of(error), getattr(error, "headers", ())
             why = "it is not a valid HTTP/1.1 request" if isinstance(error, h11.RemoteProtocolError) else str(error)
             event = "deferred_requests" if status in (429, 503) else "rejected_requests"
             server.report(event, f"a request of {connection.sender} gets status {status}: {why}")
@@ -124,7 +139,7 @@ class HttpProtocol:
         await connection.write(parser.send(response) + (parser.send(h11.Data(body)) if body else b""))
         parser.send(h11.EndOfMessage())
         if not is_complete:
-            await _linger(connection)
+            await linger(connection)
         return parser.our_state is h11.DONE and parser.their_state is h11.DONE
 
     def _check(self, server: Server, method: bytes, request: Request, headers: dict[str, str]) -> None:
@@ -133,11 +148,7 @@ class HttpProtocol:
         Raise Rejected or TooLarge if the request cannot be accepted.
         """
         if self.tokens:
-            scheme, _, token = headers.get("authorization", "").partition(" ")
-            matches = [hmac.compare_digest(token.strip().encode("latin-1"), valid) for valid in self.tokens]
-            if scheme.lower() != "bearer" or not any(matches):
-                why = "the request needs the header `Authorization: Bearer TOKEN` with a valid token"
-                raise Rejected(401, why, [("www-authenticate", "Bearer")])
+            self.authenticate(headers.get("authorization", ""))
         elif "origin" in headers:  # Reject browsers. Otherwise any web page could write to a listener on localhost.
             raise Rejected(403, "a request from a browser needs a token")
         if method not in (b"POST", b"PUT"):
@@ -149,7 +160,7 @@ class HttpProtocol:
             raise Rejected(400, "the request has both Content-Length and Transfer-Encoding")
         if int(headers.get("content-length", 0)) > self.request_bytes:
             raise too_large(self.request_bytes)
-        _require_room(server)
+        require_room(server)
 
     async def _body(self, connection: Connection, parser: h11.Connection) -> bytearray:
         """Read a request's whole body. Raise TooLarge if it exceeds `request.max.bytes`."""
@@ -166,7 +177,7 @@ class HttpProtocol:
                 await asyncio.sleep(0)
         return body
 
-    async def _store(
+    async def store(
         self, server: Server, connection: Connection, request: Request, body: bytearray, is_gzip: bool
     ) -> Items:
         """Decode a request body, queue its records, and wait until they are committed.
@@ -180,7 +191,7 @@ class HttpProtocol:
             return self.format.items_of(request, bytes(gunzip(data, self.request_bytes)) if is_gzip else data)
 
         async with server.decoding:
-            _require_room(server)
+            require_room(server)
             if not (items := await server.decoded(decode)).accepted:
                 return items
             entry, committed = server.put_awaited(items.accepted, request.sender)
@@ -192,10 +203,13 @@ class HttpProtocol:
             if server.queue.withdraw(entry):
                 why = f"the records were not committed within ack.timeout.ms={self.ack_timeout_s * 1000:.0f}"
                 raise Rejected(503, f"{why}; send it again", _RETRY_AFTER) from None
+        except asyncio.CancelledError:
+            server.queue.withdraw(entry)  # The sender gets no response, so it will resend the records.
+            raise
         return items
 
 
-def _require_room(server: Server) -> None:
+def require_room(server: Server) -> None:
     """Raise Rejected if the connector is paused or its queue is full."""
     if server.is_paused():
         raise Rejected(503, "the connector is paused; send the request again later", _RETRY_AFTER)
@@ -203,7 +217,8 @@ def _require_room(server: Server) -> None:
         raise Rejected(429, "the queue is full; send the request again later", _RETRY_AFTER)
 
 
-def _status_of(error: Rejected | Malformed | h11.RemoteProtocolError) -> int:
+def status_of(error: Rejected | Malformed | h11.RemoteProtocolError) -> int:
+    """Return the HTTP status for a failed request."""
     if isinstance(error, Malformed):
         return 413 if isinstance(error, TooLarge) else 400
     return error.status if isinstance(error, Rejected) else error.error_status_hint
@@ -221,7 +236,7 @@ async def _next_event(connection: Connection, parser: h11.Connection) -> object:
     return event
 
 
-async def _linger(connection: Connection) -> None:
+async def linger(connection: Connection) -> None:
     """Read and discard the rest of a request for a short time before the connection is closed.
 
     Closing with unread data would reset the connection, and the sender would not see the response.

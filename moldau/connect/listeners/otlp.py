@@ -1,4 +1,4 @@
-"""Implements `OtlpSource`, which receives OpenTelemetry logs over HTTP, in protobuf or JSON.
+"""Implements `OtlpSource`, which receives OpenTelemetry logs over gRPC, or over HTTP in protobuf or JSON.
 
 Each log record becomes one value with its attributes as fields. The fields of its resource and scope get the prefixes
 `resource.` and `scope.`. Extra fields, defined in `moldau.connect.otlp_fields`, let the OTLP sink restore the original
@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator
+from importlib.util import find_spec
 from typing import Any
 
 import msgspec
@@ -30,6 +31,7 @@ from moldau.connect.listeners.otlp_messages import (
     partial_success_protobuf,
     status_protobuf,
 )
+from moldau.connect.listeners.server import Handlers
 from moldau.connect.listeners.source import listeners_setting
 from moldau.connect.otlp_fields import (
     BODY_FORMAT,
@@ -42,6 +44,8 @@ from moldau.connect.otlp_fields import (
 )
 from moldau.connect.parsing.parsed_line import ParsedLine, value_of
 from moldau.connect.parsing.severity import severity_of_level, severity_of_otlp_number
+from moldau.connect.settings import BadSettings, Setting
+from moldau.core.base.extras import install_command
 
 _PATH = "/v1/logs"
 _PROTOBUF, _JSON = "application/x-protobuf", "application/json"
@@ -84,10 +88,36 @@ class _OtlpLogs(BodyFormat):
 
 
 class OtlpSource(HttpListenerSource):
-    """Receives OpenTelemetry logs over OTLP/HTTP."""
+    """Receives OpenTelemetry logs over OTLP/HTTP and OTLP/gRPC."""
 
+    schemes = ("grpc", "grpcs", "http", "https")
     listeners = listeners_setting("http://127.0.0.1:4318")
     body_format = _OtlpLogs
+    calls_max = Setting(
+        "grpc.max.calls",
+        int,
+        32,
+        least=1,
+        doc="How many gRPC calls are handled at once. Each holds a thread and one request. Further calls wait.",
+    )
+
+    def check(self) -> None:
+        """Validate the settings, and that grpcio is installed if an address needs it."""
+        super().check()
+        if self._has_grpc() and find_spec("grpc") is None:
+            raise BadSettings({"listeners": f"gRPC needs the extra `otel`: {install_command('otel')}"})
+
+    def _has_grpc(self) -> bool:
+        return any(endpoint.is_grpc for endpoint in self._endpoints())
+
+    def _handlers(self) -> Handlers:
+        if not self._has_grpc():
+            return super()._handlers()
+        from moldau.connect.listeners.otlp_grpc import GrpcProtocol
+
+        http = self._protocol()
+        grpc = GrpcProtocol(http, self.calls_max, self.request_timeout_ms / 1000)
+        return Handlers(http.serve, serve_grpc=grpc.serve, close=grpc.close)
 
 
 class _Events:

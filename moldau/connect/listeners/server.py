@@ -16,7 +16,7 @@ import ssl
 import threading
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -38,6 +38,8 @@ T = TypeVar("T")
 _DRAIN_S = 2.0  # how long open connections are still read after a stop
 _TICK_S = 0.5
 _ACCEPTS = 1024  # the most connections that one call of `_accept` takes
+# An https address accepts h2 only from a sender that offers nothing else, so that this sender can be given advice.
+_ALPN = {"https": ["http/1.1", "h2"], "grpcs": ["h2"]}
 
 
 @dataclass(frozen=True)
@@ -45,7 +47,7 @@ class ServerOptions:
     """Where a server listens, and its limits."""
 
     endpoints: Sequence[Endpoint]
-    tls: ReloadingCertificate | None
+    tls: Mapping[str, ReloadingCertificate]  # by scheme, because each scheme offers its own protocols in ALPN
     queue_bytes: int
     connections_max: int
     idle_s: float
@@ -56,7 +58,8 @@ class ServerOptions:
 class Handlers:
     """The functions with which a server speaks one protocol.
 
-    `serve` handles a connection. `unpack` turns UDP datagrams into queue items.
+    `serve` handles a connection, and `serve_grpc` one to a gRPC address. `unpack` turns UDP datagrams into queue items.
+    `close` runs after the last connection has closed.
 
     Some protocols buffer incomplete data, such as partial lines. `release` moves that data to the queue. The server
     calls it periodically with the elapsed milliseconds, not counting time in which the queue was full. After the last
@@ -67,6 +70,8 @@ class Handlers:
     unpack: Callable[[Server, list[bytes]], list[bytes]] | None = None
     udp_buffer_bytes: int = 0
     release: Callable[[Server, int | None], Awaitable[None]] | None = None
+    serve_grpc: Callable[[Server, Connection], Awaitable[None]] | None = None
+    close: Callable[[], Awaitable[None]] | None = None
 
 
 class Server(TaskResource):
@@ -198,6 +203,8 @@ class Server(TaskResource):
                     await self._handlers.release(self, 0)
         if self._handlers.release is not None:
             await self._handlers.release(self, None)
+        if self._handlers.close is not None:
+            await self._handlers.close()
 
     async def _release_regularly(self) -> None:
         """Call the protocol's `release` handler periodically, so that partial lines are not buffered forever."""
@@ -316,9 +323,13 @@ class Server(TaskResource):
         """Run the TLS handshake and the protocol handler for one connection, and report any failure."""
         try:
             if endpoint.is_tls:
-                assert self._options.tls is not None
-                await connection.start_tls(self._options.tls.context())
-            await self._handlers.serve(self, connection)
+                context = self._options.tls[endpoint.scheme].context()
+                if endpoint.scheme in _ALPN:
+                    context.set_alpn_protocols(_ALPN[endpoint.scheme])
+                await connection.start_tls(context)
+            serve = self._handlers.serve_grpc if endpoint.is_grpc else self._handlers.serve
+            assert serve is not None
+            await serve(self, connection)
         except TimeoutError as error:
             self.report("timed_out_connections", f"{connection.sender} is disconnected: {error}")
         except ssl.SSLEOFError:

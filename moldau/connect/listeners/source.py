@@ -131,14 +131,16 @@ class ListenerSource(ParserSettings, SourceConnector):
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = f"{self.topic!r} is not a valid topic name: use up to 249 of A-Z a-z 0-9 . _ -"
         try:
-            has_tls = any(endpoint.is_tls for endpoint in self._endpoints())
+            tls_schemes = [endpoint.scheme for endpoint in self._endpoints() if endpoint.is_tls]
         except ValueError as error:
             raise BadSettings(problems | {"listeners": str(error)}) from None
-        if has_tls and self.certificate is None:
-            problems["ssl.keystore.location"] = f"a {self.schemes[-1]}:// listener needs a key and a certificate"
+        if tls_schemes and self.certificate is None:
+            problems["ssl.keystore.location"] = f"a {tls_schemes[0]}:// listener needs a key and a certificate"
         for name in ("ssl.keystore.location", "ssl.key.password", "ssl.truststore.location"):
-            if not has_tls and self.settings[name] is not None:
-                problems[name] = f"it has no effect without a {self.schemes[-1]}:// address in `listeners`"
+            if not tls_schemes and self.settings[name] is not None:
+                problems[name] = (
+                    f"it has no effect without a {self._tls_scheme(self._endpoints()[0])}:// address in `listeners`"
+                )
         if (self.client_auth == "required") != (self.client_ca is not None):
             problems["ssl.client.auth"] = "ssl.client.auth=required and ssl.truststore.location must be set together"
         if problems:
@@ -148,10 +150,12 @@ class ListenerSource(ParserSettings, SourceConnector):
         """Start and return the server that listens for senders. Raise ConfigError if it cannot listen."""
         if self.once and not self.previewing:
             raise ConfigError(f"{self.name} is a listener, whose input has no end; run it without --once")
-        endpoints, tls = self._endpoints(), None
+        endpoints = self._endpoints()
+        tls = {}
         if self.certificate is not None:
             password = self.key_password.value if self.key_password else ""
-            tls = ReloadingCertificate(self.certificate, password, self.client_ca)
+            for scheme in {endpoint.scheme for endpoint in endpoints if endpoint.is_tls}:
+                tls[scheme] = ReloadingCertificate(self.certificate, password, self.client_ca)
         self.counts.update(dict.fromkeys(("oversized_records", "rejected_connections", *self.events), 0))
         timeouts_s = self.idle_ms / 1000, self.request_timeout_ms / 1000
         options = ServerOptions(endpoints, tls, self.queue_bytes, self.connections_max, *timeouts_s)
@@ -246,10 +250,18 @@ class ListenerSource(ParserSettings, SourceConnector):
             remedy = f"Set `{self.credential}`, or use" if self.credential else "Use"
             logger.warning(
                 "%s: anyone who reaches %s can write to topic %s. %s %s:// with ssl.client.auth=required",
-                *(self.name, endpoint, self.topic, remedy, self.schemes[-1]),
+                self.name,
+                endpoint,
+                self.topic,
+                remedy,
+                self._tls_scheme(endpoint),
             )
         elif not endpoint.is_tls:
-            logger.warning("%s: %s is not encrypted. Use %s://", self.name, endpoint, self.schemes[-1])
+            logger.warning("%s: %s is not encrypted. Use %s://", self.name, endpoint, self._tls_scheme(endpoint))
+
+    def _tls_scheme(self, endpoint: Endpoint) -> str:
+        """Return the scheme that adds TLS to an endpoint's protocol."""
+        return "grpcs" if endpoint.is_grpc else self.schemes[-1]
 
 
 def _schema_bytes(value: Any) -> int:
