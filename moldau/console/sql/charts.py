@@ -1,4 +1,4 @@
-"""Decides whether a SQL result is a time series, and arranges its values as the lines of a chart."""
+"""Arranges a SQL result as a chart: lines for a time series, and bars for categories."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from itertools import pairwise
 
-from moldau.console.sql.messages import Chart, ResultColumn
+from moldau.console.sql.messages import BarChart, Chart, ResultColumn
 
 LINES_MAX = 8  # a chart has at most this many lines, one for each colour
 LABELS_MAX = 2  # a result with more text columns than this gets no chart
+CATEGORIES_MAX = 30
+BAR_COLUMNS_MAX = 4
 _LABEL_CHARACTERS_MAX = 80
 _POSITIONS = ("_partition", "_offset")  # numeric columns that are not worth plotting
 
@@ -22,9 +24,7 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
     columns. There is no chart if a line would have two values at the same time, because it is unknown how they should
     be combined.
     """
-    times = [at for at, column in enumerate(columns) if _is_time(column.type)]
-    numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
-    labels = [at for at in range(len(columns)) if at not in times and at not in numbers]
+    times, numbers, labels = _column_roles(columns)
     if not times or not numbers or len(labels) > LABELS_MAX:
         return None
     lines: dict[tuple[int, tuple[str | None, ...]], dict[float, float | None]] = {}
@@ -41,7 +41,7 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
         return None
 
     def title(number: int, values: tuple[str | None, ...]) -> str:
-        parts = ["NULL" if value is None else value[:_LABEL_CHARACTERS_MAX] or "''" for value in values]
+        parts = [_label(value) for value in values]
         return " · ".join(parts if parts and len(numbers) == 1 else [*parts, columns[number].name])
 
     largest = sorted(lines, key=lambda line: -sum(abs(value or 0) for value in lines[line].values()))[:LINES_MAX]
@@ -49,6 +49,30 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
     return Chart(
         axis, [(title(*line), list(map(lines[line].get, axis))) for line in largest], len(lines) - len(largest)
     )
+
+
+def bars_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> BarChart | None:
+    """Return a bar chart of a SQL result that has numbers, no time, and one row for each category, or else None."""
+    times, numbers, labels = _column_roles(columns)
+    if times or not numbers or not 1 <= len(labels) <= LABELS_MAX:
+        return None
+    categories = [tuple(row[at] for at in labels) for row in rows]
+    if len(rows) < 2 or len(set(categories)) < len(rows):
+        return None
+    titles = [" · ".join(map(_label, category)) for category in categories[:CATEGORIES_MAX]]
+    return BarChart(titles, numbers[:BAR_COLUMNS_MAX], len(numbers[BAR_COLUMNS_MAX:]))
+
+
+def _column_roles(columns: Sequence[ResultColumn]) -> tuple[list[int], list[int], list[int]]:
+    """Return the indexes of the time columns, of the numbers to draw, and of the other columns, which are labels."""
+    times = [at for at, column in enumerate(columns) if _is_time(column.type)]
+    numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
+    labels = [at for at in range(len(columns)) if at not in times and at not in numbers]
+    return times, numbers, labels
+
+
+def _label(value: str | None) -> str:
+    return "NULL" if value is None else value[:_LABEL_CHARACTERS_MAX] or "''"
 
 
 def _with_gaps(times: list[float]) -> list[float]:

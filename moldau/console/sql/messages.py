@@ -44,6 +44,17 @@ class Chart(msgspec.Struct):
     omitted: int = 0
 
 
+class BarChart(msgspec.Struct):
+    """A bar chart of a SQL result's first rows, one for each of `categories`.
+
+    `columns` has the indexes of the result's columns to draw. `omitted` counts the numeric columns left out.
+    """
+
+    categories: list[str]
+    columns: list[int]
+    omitted: int = 0
+
+
 class QueryProgress(msgspec.Struct, tag="progress"):
     records: int = 0
     total: int = 0
@@ -57,6 +68,7 @@ class QueryResult(msgspec.Struct, tag="result"):
     notices: list[str]
     records: int
     chart: Chart | None
+    bars: BarChart | None = None
 
 
 class QueryFailure(msgspec.Struct, tag="failure"):

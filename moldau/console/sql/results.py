@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import duckdb
 
 from moldau.console.rendering.filters import block, number, plain
-from moldau.console.sql.charts import chart_of
+from moldau.console.sql.charts import bars_of, chart_of
 from moldau.console.sql.messages import QueryResult, ResultColumn
 from moldau.sql import Result
 
@@ -37,7 +37,7 @@ def displayed(result: Result) -> QueryResult:
         notices.append(f"Only the first {number(len(rows))} rows are shown. `moldau sql` returns all of them.")
     if longest > CELL_CHARACTERS_MAX:
         notices.append(f"Long values are truncated to {number(CELL_CHARACTERS_MAX)} characters.")
-    return QueryResult(columns, rows, notices, result.records_read, chart_of(columns, rows))
+    return QueryResult(columns, rows, notices, result.records_read, chart_of(columns, rows), bars_of(columns, rows))
 
 
 def _texts(result: Result) -> Iterator[tuple[str | None, ...]]:

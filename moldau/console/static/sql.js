@@ -47,6 +47,7 @@
     showRows(0);
     section.hidden = false;
     document.getElementById("chart").dispatchEvent(new CustomEvent("series", { detail: result.chart }));
+    document.getElementById("bars").dispatchEvent(new CustomEvent("result", { detail: result }));
   };
 
   const showProgress = ({ records, total }) => {

@@ -228,3 +228,8 @@ def test_a_tenant_queries_masked_records_in_a_browser(
         tab.look_at()
         page.go_back()
         expect(page.get_by_label("Query")).to_have_value('SELECT * FROM "orders" LIMIT 100')
+
+        submit(page, "SELECT shop, 1 + min(n) AS size FROM orders GROUP BY ALL ORDER BY size")
+        expect(page.locator("#bars .category").last).to_have_text(MARKUP)
+        short, long = (bar.bounding_box()["width"] for bar in page.locator("#bars .bar").all())
+        assert long == pytest.approx(2 * short, abs=1)

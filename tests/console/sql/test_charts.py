@@ -1,11 +1,11 @@
-"""Which results are time series, and their lines."""
+"""Which results get a chart, and its lines or bars."""
 
 from __future__ import annotations
 
 import pytest
 
-from moldau.console.sql.charts import chart_of
-from moldau.console.sql.messages import Chart, ResultColumn
+from moldau.console.sql.charts import bars_of, chart_of
+from moldau.console.sql.messages import BarChart, Chart, ResultColumn
 
 TIME = ResultColumn("minute", "TIMESTAMP WITH TIME ZONE", is_number=False)
 PAGE = ResultColumn("page", "VARCHAR", is_number=False)
@@ -33,3 +33,13 @@ def test_too_few_or_repeated_times_give_no_chart(times: list[str]) -> None:
 def test_no_line_crosses_missing_buckets() -> None:
     rows = [[time, "", "5"] for time in (FIRST, SECOND, "1970-01-01 00:10:00")]
     assert chart_of([TIME, PAGE, COUNT], rows) == Chart([60, 120, 180, 600], [("''", [5, 5, None, 5])])
+
+
+def test_the_first_categories_and_numbers_get_bars() -> None:
+    rows = [[name, *"12345"] for name in (None, *map(str, range(40)))]
+    assert bars_of([PAGE] + [COUNT] * 5, rows) == BarChart(["NULL", *map(str, range(29))], [1, 2, 3, 4], 1)
+
+
+def test_repeated_categories_and_times_get_no_bars() -> None:
+    assert bars_of([PAGE, COUNT], [["a", "1"], ["a", "2"]]) is None
+    assert bars_of([TIME, PAGE, COUNT], [[FIRST, "a", "1"], [SECOND, "b", "2"]]) is None
