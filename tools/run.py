@@ -28,6 +28,8 @@ def main(given: str, *flags: str) -> None:
     if seconds:
         print(f"This stops {seconds} s after all parts have started. `make run FOR=0` keeps running.", flush=True)
         stop_after(seconds)
+    if "--once" not in flags:
+        print("To read the logs, open the console's address below, and click the topic log-events.", flush=True)
     os.execv(command[0], command)
 
 

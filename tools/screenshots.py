@@ -1,18 +1,21 @@
 """`python -m tools.screenshots`: takes the console's screenshots in docs/images.
 
 map.png shows the platform of `make run` on a generated log file. overview.png shows a demo shop's cluster.
+logs.png shows that shop's generated log.
 The pictures of samples come from `python -m tests.manual.run PAGE --pictures`.
 """
 
 from __future__ import annotations
 
 import base64
+import math
 import os
 import random
 import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +25,7 @@ from examples.launcher import moldau_up
 from moldau.client.config import Connection
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.console.browser import DESKTOP, Chromium, Console, Tab
+from tests.support.stored_topics import Topics
 from tests.support.wire.topic_admin import make_topic
 
 ROOT = Path(__file__).parent.parent
@@ -37,6 +41,19 @@ WIDE = DESKTOP._replace(height=640)
 MAP = DESKTOP._replace(height=520)
 MAP_OPEN_S = 45.0  # so that the rates have settled
 SEVERITIES = ("INFO",) * 12 + ("DEBUG",) * 4 + ("WARNING",) * 3 + ("ERROR",)
+LOGS = DESKTOP._replace(height=852)
+TRACE = """
+Traceback (most recent call last):
+  File "/srv/shop/payment.py", line 42, in charge
+    receipt = bank.debit(order.total, timeout=3)
+TimeoutError: the bank did not respond in 3 s"""
+LOG_LINES = (
+    ("error", "payment", "charge for order {order} failed" + TRACE),
+    ("warning", "gateway", "upstream payment responded after 2{small}0 ms"),
+    ("info", "cart", "order {order} placed, total {small}.90 EUR"),
+    ("info", "gateway", "GET /orders/{order} 200 in {small} ms"),
+    ("debug", "search", "cache hit, {small} results"),
+)
 
 
 class Shop(threading.Thread):
@@ -147,7 +164,42 @@ def take_shop() -> None:
         shop.join(30)
 
 
+def shop_log() -> Iterator[dict[str, Any]]:
+    """Yield 90 minutes of log records with an outage of payments. The last records have one line of each kind."""
+    chance = random.Random(7)
+    now_s = time.time()
+    lines = []
+    age_s = 5400.0
+    while age_s > 3:
+        outage = math.exp(-(((age_s - 1500) / 260) ** 2))
+        weights = (0.3 + 70 * outage, 4 + 25 * outage, 40, 40, 12)
+        lines.append((age_s, chance.choices(LOG_LINES, weights)[0]))
+        age_s -= chance.expovariate(2 + 0.4 * math.sin(age_s / 600) + 1.5 * outage)
+    lines += [(2.5 - 0.417 * index, LOG_LINES[index - 2]) for index in range(len(LOG_LINES))]
+    for order, (age_s, (severity, service, text)) in enumerate(lines, 48_000):
+        message = text.format(order=order, small=chance.randrange(10, 99))
+        yield {"timestamp": int((now_s - age_s) * 1000), "severity": severity, "message": message, "service": service}
+
+
+def take_logs() -> None:
+    """Take the Logs tab with an opened stack trace."""
+    with tempfile.TemporaryDirectory() as folder, MoldauBroker(Path(folder)) as broker, Chromium() as chromium:
+        Topics(broker.bootstrap).new(shop_log(), name="log-events")
+        with Console(Path(folder), ["-b", broker.bootstrap]) as console, chromium.tab(LOGS) as tab:
+            page = tab.page
+            page.goto(f"{console.url}/c/{broker.bootstrap}/topics/log-events/logs")
+            page.get_by_text("Older lines").wait_for()
+            page.locator("[data-severity=error] .message").first.click()
+            page.locator(".log-line").wait_for()
+            page.locator(".cluster").evaluate("name => name.remove()")  # the broker's random port
+            clip = {"x": 0, "y": 0, "width": LOGS.width, "height": LOGS.height, "scale": 1.5}
+            taken = tab.context.new_cdp_session(page).send("Page.captureScreenshot", {"clip": clip})
+            (IMAGES / "logs.png").write_bytes(base64.b64decode(taken["data"]))
+            print("docs/images/logs.png", file=sys.stderr)
+
+
 if __name__ == "__main__":
     IMAGES.mkdir(exist_ok=True)
     take_map()
+    take_logs()
     take_shop()

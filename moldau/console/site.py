@@ -64,6 +64,7 @@ class ConsoleOptions:
     own_tenant: str = ""  # the tenant of the `moldau up` process that started this console
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
     sql: SqlLimits = field(default_factory=SqlLimits)
+    log_records_max: int = 200_000  # the most records that one search of the Logs tab reads
 
     def for_tenant(self, tenant: str) -> ConsoleOptions:
         """Return the options with only the services of `tenant`.

@@ -58,6 +58,9 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 @limit_option(
     "--max-map-nodes", click.IntRange(1, 5000), 500, "The most nodes that the pipeline map shows.", metavar="N"
 )
+@limit_option(
+    "--max-log-records", click.IntRange(1, 1_000_000), 200_000, "The most records that a log search reads.", metavar="N"
+)
 @limit_option("--sql-timeout", NumberRange(1, 3600), 60.0, "The seconds after which a SQL query is stopped.")
 @limit_option(
     "--sql-memory", click.IntRange(512, 1 << 20), 1024, "The memory of a SQL query's process, in MiB.", metavar="MIB"
@@ -118,6 +121,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         health_timeout_ms=int(flags["health_timeout"] * 1000),
         idle_s=flags["idle"] * 60,
         shown_characters_max=flags["max_characters"],
+        log_records_max=flags["max_log_records"],
         map_nodes_max=flags["max_map_nodes"],
         provider=identity_provider(oidc) if oidc else None,
         login_always=host not in _LOOPBACK,

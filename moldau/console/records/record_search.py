@@ -2,16 +2,18 @@
 
 A search is a blocking generator of events, which the caller runs in a thread. It ends at the requested number of
 records, at the end of the topic, or at a limit on time or records read. A live tail runs until it is closed. It shows
-at most `ROWS_PER_S` records per second, and only counts the rest.
+at most `ROWS_PER_S` records per second, and only counts the rest. A survey yields every match among the newest records,
+for callers that count them.
 """
 
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from threading import Event
 from typing import NamedTuple
 
@@ -35,6 +37,8 @@ WINDOW_MAX = 20_000
 HELD_BYTES = 8 << 20  # a scan yields the matches that it has collected once they exceed this size
 STEP_S = 0.5
 WAIT_S = 0.25
+SURVEY_WINDOW = 10_000  # the most records that a survey reads in one step, also when it follows the topic
+FOLLOW_TURN_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +90,19 @@ class SearchEnd(NamedTuple):
     reason: str
     complete: bool  # the whole requested range was read
     after: Mapping[int, int] | None = None
+
+
+class SurveyStep(NamedTuple):
+    """The matches of one step of a survey, in no particular order, and what the survey has covered so far."""
+
+    matches: list[DisplayRecord]
+    scanned: int
+    unread: Mapping[int, int]  # by partition, the offset below which records have not been read
+    unread_ms: float  # the timestamp up to which records may be unread
+    skipped: int  # the offsets that were left out because new records arrived too fast
+    problem: str
+    is_done: bool = False  # no more old records will be read
+    is_live: bool = False  # the matches arrived after the survey began
 
 
 SearchEvent = SearchProgress | SearchRows | SearchEnd
@@ -308,6 +325,61 @@ class RecordSearch:
         self._matched += 1
         return shown
 
+    # -- all matches
+
+    def survey(self, records_max: int, *, follow: bool = False) -> Iterator[SurveyStep]:
+        """Yield all matches among the topic's newest `records_max` records, within the limits of any search.
+
+        With `follow`, continue with the records that have arrived since the start, until the session ends.
+        """
+        keys = self._all_partitions()
+        first = self.reader.offsets(keys, EARLIEST)
+        ends = self.reader.offsets(keys, LATEST)
+        if self.wanted.after is not None:
+            ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
+        tops = {key: end for key, end in ends.items() if end > first[key]}
+        times: dict[Key, float] = dict.fromkeys(tops, math.inf)
+        while tops and self._scanned < records_max and not self._limit_reached():
+            room = min(SURVEY_WINDOW, records_max - self._scanned)
+            starts = _window(first, {key: tops[key] for key in _newest(times, list(tops))}, room)
+            for matches, _ in self._scan(starts, tops, None):
+                yield self._step(matches, tops, times)
+            for key, start in starts.items():
+                # A range that a limit has interrupted stays unread, so that the next survey misses nothing.
+                if self._reached[key] >= tops[key]:
+                    tops[key] = start
+                    times[key] = self._oldest.get(key, times[key])
+            tops = {key: top for key, top in tops.items() if top > first[key]}
+        yield self._step([], tops, times)._replace(is_done=True)
+        if follow:
+            for matches in self._follow(ends):
+                yield self._step(matches, tops, times)._replace(is_done=True, is_live=True)
+
+    def _follow(self, offsets: Mapping[Key, int]) -> Iterator[list[DisplayRecord]]:
+        """Yield the matches from `offsets` on, at least once per turn. Skip what exceeds one window in a turn."""
+        self.wanted = replace(self.wanted, records_max=sys.maxsize, seconds_max=math.inf)
+        while not self.ended.wait(FOLLOW_TURN_S):
+            ends = self.reader.offsets(list(offsets), LATEST)
+            starts = _window(offsets, ends, SURVEY_WINDOW)
+            self._skipped += sum(max(0, starts[key] - offsets[key]) for key in starts)
+            for matches, _ in self._scan(starts, ends, None):
+                yield matches
+            offsets = ends
+
+    def _step(self, matches: list[DisplayRecord], tops: Mapping[Key, int], times: Mapping[Key, float]) -> SurveyStep:
+        unread_ms = max((times[key] for key in tops), default=-math.inf)
+        return SurveyStep(matches, self._scanned, self._below(tops, {}), unread_ms, self._skipped, self.reader.problem)
+
+    def offsets_at(self, time_ms: int) -> dict[int, int]:
+        """Return each partition's first offset with a timestamp of at least `time_ms`, or else its end."""
+        keys = self._all_partitions()
+        ends = self.reader.offsets(keys, LATEST)
+        offsets = self.reader.offsets(keys, time_ms)
+        return {key[1]: offsets[key] if offsets[key] >= 0 else ends[key] for key in keys}
+
+    def _all_partitions(self) -> list[Key]:
+        return [(self.wanted.topic, partition) for partition in range(self.reader.partitions(self.wanted.topic))]
+
     # -- live
 
     def _tail(self, keys: list[Key]) -> Iterator[SearchEvent]:
@@ -379,6 +451,19 @@ def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
     """
     unread = [key for key in keys if times[key] == math.inf]
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
+
+
+def _window(first: Mapping[Key, int], ends: Mapping[Key, int], room: int) -> dict[Key, int]:
+    """Return start offsets that share `room` offsets among partitions, counting back from `ends` towards `first`.
+
+    What a short partition does not need goes to the longer ones.
+    """
+    starts = {}
+    for index, key in enumerate(sorted(ends, key=lambda key: ends[key] - first[key])):
+        count = min(max(0, ends[key] - first[key]), room // (len(ends) - index))
+        starts[key] = ends[key] - count
+        room -= count
+    return starts
 
 
 def filter_variables(record: DisplayRecord) -> FilterVariables:

@@ -59,6 +59,12 @@
     more.hidden = true;
     const join = state.dataset.stream.includes("?") ? "&" : "?";
     source = new EventSource(state.dataset.stream + (after ? `${join}after=${after}` : ""));
+    // A topic of log records opens on its Logs tab, unless the address asks for a list of records.
+    source.addEventListener("logs", (event) => {
+      if (location.search) return;
+      close();
+      location.replace(event.data);
+    });
     source.addEventListener("rows", (event) => {
       const rows = document.createElement("tbody");
       rows.innerHTML = event.data;

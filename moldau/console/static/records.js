@@ -33,8 +33,10 @@
     menu.querySelector("[data-only]").href = listWith("and", `${path} ${equal} ${literal}`);
     menu.querySelector("[data-exclude]").href = listWith("and", `${path} ${other} ${literal}`);
     const column = menu.querySelector("[data-column]");
-    column.href = listWith("column", path);
-    column.hidden = !path.includes("[") || value.parentElement.matches(".column");
+    if (column) {
+      column.href = listWith("column", path);
+      column.hidden = !path.includes("[") || value.parentElement.matches(".column");
+    }
     chosen = value;
     value.setAttribute("aria-expanded", "true");
     menu.showPopover();
@@ -85,7 +87,7 @@
       const all = [...target.closest(".json").querySelectorAll("summary, [data-literal]")];
       moveAmong(all.filter((each) => !each.closest("details:not([open]) > .json-members")), event);
     } else if (target.closest("tr.record") && (key === "ArrowLeft" || key === "ArrowRight")) {
-      const all = [...target.closest("tr").querySelectorAll("a, [data-literal]")];
+      const all = [...target.closest("tr").querySelectorAll("a, button, [data-literal]")];
       all[all.indexOf(target) + (key === "ArrowRight" ? 1 : -1)]?.focus();
     }
   });

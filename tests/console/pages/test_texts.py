@@ -31,6 +31,7 @@ NAME = f"{MARK}'\""  # where control characters are refused
 SCHEMA = '{"type":"record","name":"R","doc":"<img src=x onerror=alert(1)>\u202e","fields":[]}'
 # Without the links from a record to its neighbours, which lead through the whole topic.
 _LINK = re.compile(r'(?<!rel="prev" )(?<!rel="next" )(?:href|data-stream|data-chart)="([^"]+)"')
+_SKIPPED = re.compile(r"sort=|since=\d+[mhd]|live|follow=")  # the same rows again, and streams without an end
 _NUMBERS = re.compile(r"(?<==)\d+")
 _MARKUP = re.compile(r"<img src=x")
 _CONTROLS = re.compile(r"[\u202e\x1b]")
@@ -75,11 +76,12 @@ def test_user_input_stays_text_on_every_linked_page(evil: Full) -> None:
     seen: set[str] = set()
     written: dict[str, str] = {}
     left = ["/c/here/overview", "/c/here/topics?internal=1", "/c/here/topics/evil/record?partition=0&offset=0"]
+    left.append("/c/here/topics/evil/logs/line?partition=0&offset=0")
     while left:
         address = left.pop()
         parts = urlsplit(address)
         kind = address if proving() else _NUMBERS.sub("", address)  # one record of a topic stands for the others
-        if parts.path.startswith("/static") or "sort=" in parts.query or kind in seen or "live" in parts.query:
+        if parts.path.startswith("/static") or kind in seen or _SKIPPED.search(parts.query):
             continue
         seen.add(kind)
         answer = evil.web.client.get(address)

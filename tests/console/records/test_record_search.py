@@ -10,6 +10,7 @@ import pytest
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.client.model import EARLIEST, LATEST
+from moldau.console.records import record_search
 from moldau.console.records.display import DisplayDecoder
 from moldau.console.records.filter_expressions import compile_expression
 from moldau.console.records.record_search import (
@@ -234,3 +235,49 @@ def test_data_without_a_type_matches_as_json_and_as_a_string(text: str) -> None:
     decoder = DisplayDecoder("t", TopicMask(headers={"secret": "***"}))
     record = decoder.shown(0, Record(0, 0, b'"q"', b"7", list(headers.items())))
     assert compile_expression(text)(filter_variables(record)) is True
+
+
+def survey_of(log: Log, **asked: Any) -> RecordSearch:
+    return RecordSearch(SearchRequest("t", **asked), log, DisplayDecoder("t", TopicMask()), Event(), lambda: 0.0)
+
+
+@pytest.mark.parametrize("records_max", [2, 70, 1000])
+def test_continued_surveys_read_each_record_once(records_max: int) -> None:
+    log = Log({0: 150, 1: 3, 2: 0, 3: 40}, {0: 20})
+    found = []
+    unread = None
+    while unread != {}:
+        steps = list(survey_of(log, after=unread).survey(records_max))
+        found += [(record.partition, record.offset) for step in steps for record in step.matches]
+        assert 0 < steps[-1].scanned <= records_max
+        unread = steps[-1].unread
+    assert sorted(found) == [(key[1], n) for key, end in log.ends.items() for n in range(log.firsts[key], end)]
+
+
+def test_a_survey_can_start_at_a_time_and_says_up_to_when_records_are_unread() -> None:
+    log = Log({0: 300, 1: 5})
+    offsets = survey_of(log).offsets_at(1000)
+    assert offsets == {0: 100, 1: 5}
+    assert list(survey_of(log, after=offsets).survey(25))[-1].unread_ms == 800
+
+
+def test_a_range_that_a_limit_interrupts_stays_unread() -> None:
+    steps = list(survey_of(Log({0: 300, 1: 5}), records_max=50).survey(1000))
+    assert steps[-1].unread == {0: 300}
+
+
+def test_following_continues_where_the_survey_began_and_counts_what_it_skips(monkeypatch) -> None:
+    monkeypatch.setattr(record_search, "FOLLOW_TURN_S", 0)
+    monkeypatch.setattr(record_search, "SURVEY_WINDOW", 3)
+    log = Log({0: 2, 1: 0})
+    search = survey_of(log)
+    steps = search.survey(100, follow=True)
+    assert len(next(steps).matches) == 2
+    log.ends["t", 0] = 4
+    assert next(steps).is_done
+    assert [record.offset for record in next(steps).matches] == [2, 3]
+    log.ends["t", 1] = 10
+    flood = next(steps)
+    assert ([record.offset for record in flood.matches], flood.skipped) == ([7, 8, 9], 7)
+    search.ended.set()
+    assert list(steps) == []

@@ -66,11 +66,14 @@ VIEWS = {
     "/acls": "acls?principal=alice&operation=read&kind=topic&name=orders",
     "/quotas": "quotas",
     "/audit": "audit",
+    "/topics/{topic}/logs": "topics/lines/logs",
 }
 NO_PAGES = {
     "/overview/chart",
     "/groups/chart",
     "/topics/{topic}/stream",
+    "/topics/{topic}/logs/stream",
+    "/topics/{topic}/logs/line",
     "/topics/{topic}/export",
     "/topics/{topic}/download",
     "/schemas/example",

@@ -11,15 +11,15 @@ import csv
 import io
 import re
 from base64 import b64encode
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
 import msgspec
-from starlette.concurrency import run_in_threadpool
 from starlette.responses import RedirectResponse, Response, StreamingResponse
 
-from moldau.console.errors import PageError, describe_error
+from moldau.console.errors import PageError
+from moldau.console.logs.lines import is_log
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records import record_search
@@ -28,6 +28,7 @@ from moldau.console.records.field_paths import RecordPath, SeenFields, with_cond
 from moldau.console.records.record_query import LIMIT_MAX, bulk_reader, parse_search, search
 from moldau.console.records.record_search import SearchEnd, SearchProgress, SearchRequest, SearchRows
 from moldau.console.records.record_view import RecordView, cell_of, format_titles, parse_view
+from moldau.console.records.search_streams import in_thread, search_response, server_event
 from moldau.console.rendering.filters import plain
 from moldau.console.rendering.record_rows import row_of
 from moldau.serialization.schemas import exact_json
@@ -79,59 +80,29 @@ def stream(context: PageContext) -> Response:
     """Stream a record search or live tail as server-sent events, until it ends or the browser disconnects."""
     asked = parse_search(context.params["topic"], context.query)
     events = _events(context, asked, parse_view(context.lists))
-    return StreamingResponse(_in_thread(events), media_type="text/event-stream")
+    return search_response(context, events)
 
 
 def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Iterator[str]:
-    """Run a record search, and yield server-sent events for its rows, new fields, progress and end."""
-    with context.login.stream() as room:
-        if not room:
-            yield _event("end", {"reason": "Too many searches are open: close another tab.", "complete": False})
-            return
-        seen = SeenFields()
-        try:
-            with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
-                for update in search(context, asked, reader).run():
-                    if isinstance(update, SearchRows):
-                        rows = [row_of(record, view.columns) for record in update.rows]
-                        yield _event(
-                            "rows", context.site.render("message_rows.html", context=context, rows=rows, view=view)
-                        )
-                        if fields := seen.new_in(update.rows):
-                            yield _event("fields", [(path.expression, path.title) for path in fields])
-                    elif isinstance(update, SearchProgress | SearchEnd):
-                        yield _event("end" if isinstance(update, SearchEnd) else "progress", update._asdict())
-        except Exception as error:
-            known = describe_error(error)
-            if known is None:
-                raise
-            yield _event("end", {"reason": known[1], "complete": False})
+    """Run a record search, and yield server-sent events for its rows, new fields, progress and end.
 
-
-def _event(name: str, data: Any) -> str:
-    """Format a server-sent event. A string is sent as HTML, and any other value as JSON with `<` escaped."""
-    text = data if isinstance(data, str) else msgspec.json.encode(data).decode().replace("<", "\\u003c")
-    lines = "".join(f"data: {line}\n" for line in text.splitlines()) or "data:\n"
-    return f"event: {name}\n{lines}\n"
-
-
-async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
-    """Yield the strings in `first`, then the items of a blocking iterator, which runs in the thread pool.
-
-    The iterator is closed at the end, or when the browser disconnects.
+    If the first rows are log records, the event `logs` has the address of the Logs tab.
     """
-
-    def take() -> str | None:
-        return next(items, None)
-
-    try:
-        for chunk in first:
-            yield chunk
-        while (item := await run_in_threadpool(take)) is not None:
-            yield item
-    finally:
-        close: Callable[[], None] = items.close  # type: ignore[attr-defined]
-        close()
+    seen = SeenFields()
+    is_first = True
+    with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
+        for update in search(context, asked, reader).run():
+            if isinstance(update, SearchRows):
+                if is_first and all(map(is_log, update.rows)):
+                    yield server_event("logs", context.url("topics", asked.topic, "logs"))
+                is_first = False
+                rows = [row_of(record, view.columns) for record in update.rows]
+                html = context.site.render("message_rows.html", context=context, rows=rows, view=view)
+                yield server_event("rows", html)
+                if fields := seen.new_in(update.rows):
+                    yield server_event("fields", [(path.expression, path.title) for path in fields])
+            elif isinstance(update, SearchProgress | SearchEnd):
+                yield server_event("end" if isinstance(update, SearchEnd) else "progress", update._asdict())
 
 
 @PAGE.get("/topics/{topic}/export")
@@ -150,7 +121,7 @@ def export(context: PageContext) -> Response:
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
     headers = {"content-disposition": f'attachment; filename="{topic}.{suffix}"'}
-    return StreamingResponse(_in_thread(lines, first), media_type=kind, headers=headers)
+    return StreamingResponse(in_thread(lines, first), media_type=kind, headers=headers)
 
 
 def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:

@@ -39,6 +39,7 @@ def find(context: PageContext) -> tuple[TopicDescription, CachedValue[TopicListi
 # The tabs of a topic's page, as (key, title, path suffix, required permission).
 TABS = (
     ("messages", "Messages", "", "READ"),
+    ("logs", "Logs", "logs", "READ"),
     ("streams", "Streams", "streams", "READ"),
     ("subscriptions", "Subscriptions", "subscriptions", "READ"),
     ("produce", "Produce", "produce", "WRITE"),
@@ -56,10 +57,12 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
     has_events = not problem and _has_events(context, topic)  # skip the lookup if the cluster is not responding
     if not has_events:
         hidden |= {"streams", "subscriptions"}
+    if has_events or topic.internal:
+        hidden.add("logs")
     if context.options.masking.of(topic.name).key:
         hidden.add("streams")
     tabs = [
-        (key, title, context.url("topics", topic.name, *filter(None, [path])))
+        (key, title, _tab_url(context, topic.name, path))
         for key, title, path, needed in TABS
         if (needed in topic.may and key not in hidden) or key == tab
     ]
@@ -80,6 +83,11 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         trouble=unhealthy_partitions(topic, new_replicas(context.login, topic.partitions)),
         **values,
     )
+
+
+def _tab_url(context: PageContext, topic: str, path: str) -> str:
+    """Return a tab's URL. That of Messages has a parameter, because a topic of logs otherwise opens on its Logs tab."""
+    return context.url("topics", topic, path) if path else context.url("topics", topic, from_="newest")
 
 
 def _has_events(context: PageContext, topic: TopicDescription) -> bool:

@@ -1,0 +1,1 @@
+"""Reading records as log lines: their fields, searches and histograms."""

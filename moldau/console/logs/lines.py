@@ -1,0 +1,148 @@
+"""Reads the time, severity, source and message of a log line from a record that is already masked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from moldau.connect.parsing.severity import PLAIN, severity_of_level
+from moldau.console.records.display import DisplayRecord, json_text
+from moldau.console.records.field_paths import RecordPath, literal, literal_of
+
+# The fields that name a line's origin. The first one that a record has is shown.
+SOURCE_FIELDS = (
+    "service",
+    "service.name",
+    "resource.service.name",
+    "container",
+    "app",
+    "unit",
+    "tag",
+    "file",
+    "logger",
+    "host",
+    "sender",
+)
+TIME_MAX_MS = 253_402_300_799_999  # the end of the year 9999
+MESSAGE_SHOWN = 400  # the list shows this many characters of a message's first line
+SOURCE_SHOWN = 100
+_ENVELOPE = frozenset(("schema", "payload"))
+
+
+class LogField(NamedTuple):
+    """A field of a log record. `literal` is its value in a filter, or empty if a filter cannot hold the value."""
+
+    path: RecordPath
+    name: str
+    text: str
+    literal: str
+
+
+class LogLine(NamedTuple):
+    """A record's row in the list of log lines. Its texts are truncated, so it is small even for a large record."""
+
+    partition: int
+    offset: int
+    time_ms: int
+    severity: str
+    source: LogField | None
+    message: str
+    more_lines: int  # the further lines of the message, and those of stack traces in other fields
+
+    @property
+    def id(self) -> str:
+        return f"line-{self.partition}-{self.offset}"
+
+
+def is_log(record: DisplayRecord) -> bool:
+    """Return whether a record has the fields that every log parser writes. Their values may be masked."""
+    fields = _fields(record)
+    return "severity" in fields and "message" in fields and ("timestamp" in fields or "@timestamp" in fields)
+
+
+def time_of(record: DisplayRecord) -> int:
+    """Return a line's own time in epoch milliseconds, or the record's timestamp if the line has no readable time."""
+    fields = _fields(record)
+    time = fields.get("timestamp", fields.get("@timestamp"))
+    if isinstance(time, str):
+        time = iso_ms(time)
+    if type(time) is int and 0 <= time <= TIME_MAX_MS:
+        return time
+    return min(max(record.timestamp, 0), TIME_MAX_MS)
+
+
+def iso_ms(text: str) -> int | None:
+    """Parse an ISO 8601 time into epoch milliseconds, or return None. A time without a zone is UTC."""
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    return round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000)
+
+
+def severity_of(record: DisplayRecord) -> str:
+    """Return one of the parsers' severities for a record. A missing, unknown or masked level gives `plain`."""
+    fields = _fields(record)
+    return severity_of_level(fields.get("severity", fields.get("level"))) or PLAIN
+
+
+def message_of(record: DisplayRecord) -> str:
+    """Return a record's message, or its whole value if it has no message."""
+    message = _fields(record).get("message")
+    if message is not None:
+        return json_text(message)
+    return record.value.string or record.value.text  # a source without a parser writes JSON strings
+
+
+def line_of(record: DisplayRecord) -> LogLine:
+    """Build a record's row for the list."""
+    message = message_of(record).strip("\r\n")
+    first = message.partition("\n")[0].rstrip("\r")
+    if len(first) > MESSAGE_SHOWN:
+        first = f"{first[:MESSAGE_SHOWN]}…"
+    more_lines = message.count("\n")
+    for name, value in _fields(record).items():
+        if name != "message" and isinstance(value, str) and (breaks := value.strip().count("\n")):
+            more_lines += breaks + 1
+    return LogLine(
+        record.partition, record.offset, time_of(record), severity_of(record), _source(record), first, more_lines
+    )
+
+
+def other_fields(record: DisplayRecord) -> Iterator[LogField]:
+    """Yield all fields of a record's value except its message."""
+    for name in _fields(record):
+        if name != "message":
+            yield _field(record, name)
+
+
+def _source(record: DisplayRecord) -> LogField | None:
+    """Return the field that best names a line's origin. Unparsed lines have their file or sender in the key."""
+    fields = _fields(record)
+    for name in SOURCE_FIELDS:
+        if isinstance(text := fields.get(name), str) and text:
+            return _field(record, name)._replace(text=_short(text))
+    if record.key.text:
+        return LogField(RecordPath("key"), "key", _short(record.key.text), literal_of(record.key))
+    return None
+
+
+def _short(source: str) -> str:
+    """Shorten a source for its column. An absolute path is shown as the file's name."""
+    name = source.rpartition("/")[2] if source.startswith("/") else source
+    return name[:SOURCE_SHOWN]
+
+
+def _field(record: DisplayRecord, name: str) -> LogField:
+    fields = _fields(record)
+    steps = (name,) if fields is record.value.value else ("payload", name)
+    return LogField(RecordPath("value", steps), name, json_text(fields[name]), literal(fields[name]))
+
+
+def _fields(record: DisplayRecord) -> Mapping[str, Any]:
+    """Return the fields of a record's value, without JsonConverter's envelope."""
+    value = record.value.value
+    if isinstance(value, dict) and value.keys() == _ENVELOPE:
+        value = value["payload"]
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,129 @@
+// The Logs tab. The address holds the whole search. The server renders and escapes everything that comes from a record.
+(() => {
+  "use strict";
+  document.getElementById("log-search").addEventListener("formdata", ({ formData }) => {
+    if (formData.get("until")) formData.delete("follow");
+    for (const [name, value] of [...formData]) if (value === "") formData.delete(name);
+  });
+  const logs = document.getElementById("logs");
+  if (!logs) return;
+
+  const table = logs.querySelector("table");
+  const plot = logs.querySelector(".log-plot");
+  const brush = plot.querySelector(".brush");
+  const failure = document.getElementById("log-failure");
+  const parsed = (html) => Object.assign(document.createElement("template"), { innerHTML: html }).content;
+  let source = null;
+  let paused = false;
+  let drag = null;
+
+  const showSummary = (html) => {
+    const focused = document.activeElement;
+    for (const part of [...parsed(html).children]) {
+      const old = document.getElementById(part.id);
+      if (!old.isEqualNode(part)) old.replaceWith(part);
+    }
+    if (!focused.isConnected) document.getElementById(focused.id)?.focus({ preventScroll: true });
+  };
+  // Rows that stay are not touched, so they keep their focus and selection. An opened row stays until it is closed.
+  const showRows = (html, order) => {
+    const added = parsed(html);
+    const listed = new Set(order);
+    for (const line of [...table.tBodies]) if (!listed.has(line.id) && line.rows.length === 1) line.remove();
+    let previous = table.tHead;
+    for (const id of order) {
+      const line = document.getElementById(id) ?? added.getElementById(id);
+      if (previous.nextElementSibling !== line) previous.after(line);
+      previous = line;
+    }
+  };
+  const close = (problem = "") => {
+    source?.close();
+    source = null;
+    logs.ariaBusy = "false";
+    logs.querySelector("#log-total .badge")?.remove();
+    logs.hidden = Boolean(problem) && !table.tBodies.length;
+    failure.hidden = !problem;
+    failure.firstElementChild.textContent = problem;
+  };
+  const open = () => {
+    source = new EventSource(logs.dataset.stream);
+    source.addEventListener("update", (event) => {
+      const { summary, rows, order } = JSON.parse(event.data);
+      showSummary(summary);
+      showRows(rows, order);
+      logs.ariaBusy = "false";
+    });
+    source.addEventListener("end", (event) => close(JSON.parse(event.data).reason));
+    source.onerror = () => close("The connection to the console was closed.");
+  };
+  // A hidden tab frees its search slot. It searches again when it is shown, so it misses no line.
+  document.addEventListener("visibilitychange", () => {
+    if (document.hidden && source) {
+      paused = true;
+      close();
+    } else if (!document.hidden && paused) {
+      paused = false;
+      open();
+    }
+  });
+  open();
+
+  const detailsAt = async (address) => {
+    try {
+      const page = parsed(await (await fetch(address)).text());
+      return page.querySelector(".log-line, main .notice") ?? "The line cannot be read. Reload the page.";
+    } catch {
+      return "The console cannot be reached.";
+    }
+  };
+  table.addEventListener("click", async ({ target }) => {
+    const row = target.closest("tr.record");
+    if (!row || target.closest("[data-literal]")) return;
+    const button = row.querySelector("[data-line]");
+    if (target !== button && getSelection().toString()) return;
+    const opened = row.nextElementSibling;
+    button.ariaExpanded = String(!opened);
+    if (opened) return opened.remove();
+    const cell = Object.assign(row.parentElement.insertRow().insertCell(), { colSpan: 4, className: "open" });
+    cell.append("…");
+    cell.replaceChildren(await detailsAt(button.dataset.line));
+  });
+
+  // A drag keeps the axis on which it began, even if an update changes the histogram meanwhile.
+  const barAt = ({ clientX }, bars) => {
+    const box = plot.getBoundingClientRect();
+    return Math.max(0, Math.min(bars - 1, Math.floor(((clientX - box.left) / box.width) * bars)));
+  };
+  const draggedBars = (event) => {
+    const bar = barAt(event, drag.bars);
+    return [Math.min(bar, drag.origin), Math.max(bar, drag.origin) + 1];
+  };
+  const timeOf = (bar) => new Date(drag.start + bar * drag.width).toISOString().replace("T", " ").replace(/((:00)?\.000)?Z/, "");
+  plot.addEventListener("pointerdown", (event) => {
+    const axis = plot.querySelector("svg")?.dataset;
+    if (!axis || event.button) return;
+    const bars = Number(axis.bars);
+    drag = { start: Number(axis.start), width: Number(axis.width), bars, origin: barAt(event, bars) };
+    plot.setPointerCapture(event.pointerId);
+  });
+  plot.addEventListener("pointermove", (event) => {
+    if (!drag) return;
+    const [first, end] = draggedBars(event);
+    brush.style.left = `${(100 * first) / drag.bars}%`;
+    brush.style.width = `${(100 * (end - first)) / drag.bars}%`;
+    brush.hidden = false;
+  });
+  plot.addEventListener("pointerup", (event) => {
+    if (!drag) return;
+    const [first, end] = draggedBars(event);
+    const address = new URL(plot.dataset.address, location.href);
+    address.searchParams.set("since", timeOf(first));
+    address.searchParams.set("until", timeOf(end));
+    location.assign(address);
+  });
+  plot.addEventListener("lostpointercapture", () => {
+    drag = null;
+    brush.hidden = true;
+  });
+})();
