@@ -14,13 +14,14 @@ from typing import Any
 import cramjam
 from msgspec import structs
 
+from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.base import UnsupportedSchema
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.registry.avro import AvroConverter
 from moldau.connect.converters.registry.names import scrubbed
 from moldau.connect.log_records import may_hold_line
 from moldau.connect.records import Schema
-from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
+from moldau.connect.s3.formats import Chunk, FileFormat
 from moldau.connect.s3.settings import S3Settings
 from moldau.core.protocol.primitives import uvarint
 from moldau.serialization.schemas.avro import AvroSchema

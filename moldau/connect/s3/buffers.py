@@ -13,12 +13,10 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from moldau.connect.columnar.values import Mixed
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.s3.commits import File
-from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
-
-# The errors for a value that cannot be written. A value that is nested too deeply raises RecursionError.
-UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
+from moldau.connect.s3.formats import Chunk, FileFormat
 
 _CHUNK_BYTES = 64  # the memory overhead of one chunk of encoded records
 # Limits the search for an open file that can take new records. Only this many of a directory's newest files are tried.

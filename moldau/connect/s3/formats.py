@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
+from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.json_numbers import with_non_finite_as_text
 from moldau.connect.records import Schema
@@ -17,10 +18,6 @@ from moldau.connect.s3.settings import S3Settings
 _ENCODER = msgspec.json.Encoder(decimal_format="number")
 _ESCAPE = re.compile(r"\\(?:u([0-9a-fA-F]{4})|(.))")
 _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "f": "\f", "0": "\0"}
-
-
-class Mixed(ValueError):
-    """These values cannot be in the same file."""
 
 
 class Chunk(NamedTuple):
@@ -51,12 +48,6 @@ class FileFormat(Protocol):
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
         """Return the content of a file with these chunks. The same chunks always give the same bytes."""
-
-
-def plain_json(value: Any) -> bytes:
-    """Encode a value without a schema as JSON, with decimals as numbers, ISO 8601 times and base64 bytes."""
-    content = _ENCODER.encode(value)
-    return _ENCODER.encode(with_non_finite_as_text(value)) if b"null" in content else content
 
 
 class _Concatenated(FileFormat):

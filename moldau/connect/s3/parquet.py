@@ -14,12 +14,14 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from moldau.connect.columnar import column_types
+from moldau.connect.columnar.arrays import plain_column, widened
+from moldau.connect.columnar.column_types import ColumnType
+from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.converters.registry.value_mapper import ValueMapper
 from moldau.connect.records import Schema
-from moldau.connect.s3 import column_types
-from moldau.connect.s3.column_types import ColumnType
-from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
+from moldau.connect.s3.formats import Chunk, FileFormat
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.transforms.schemas import SchemaCache
 
@@ -31,6 +33,7 @@ _TOPICS_MAX = 1000
 _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
 _ROW_GROUP_BYTES = 32 << 20
+_ARRAY_VALUES_MIN = 64  # Fewer values take less time and memory as a list than as an Arrow array.
 
 _ARROW_NAMES = {"bytes": "binary", "date": "date32"}  # The other simple types have the same name in Arrow.
 _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
@@ -40,7 +43,7 @@ class Parquet(FileFormat):
     """The format of Parquet files.
 
     A `Chunk` holds values that wait to be written. Here its `shape` is an Arrow type or a `ColumnType`. Its content is
-    a pickled list, which never leaves this process.
+    a pickled list or Arrow array, which never leaves this process.
     """
 
     def __init__(self, settings: S3Settings) -> None:
@@ -60,12 +63,14 @@ class Parquet(FileFormat):
             try:
                 convert, arrow_type = self._mappers.get(schema), self._arrow_types.get(schema)
                 rows = list(map(convert, values))
-                pa.array(rows, arrow_type)
-                return Chunk(arrow_type, pickle.dumps(rows))
+                array = pa.array(rows, arrow_type)
+                return Chunk(arrow_type, pickle.dumps(array if len(rows) >= _ARRAY_VALUES_MIN else rows))
             except (ValueError, TypeError, ArithmeticError, pa.ArrowException):
                 # A value that does not fit its type, such as the timestamp "infinity", is written without its schema.
                 if len(values) > 1:
                     raise Mixed from None
+        if len(values) >= _ARRAY_VALUES_MIN and (column := plain_column(values)):
+            return Chunk(column.kind, pickle.dumps(column.array))
         return Chunk(column_types.inferred(values), pickle.dumps(values))
 
     def joined(self, first: Any, second: Any) -> Any:
@@ -110,30 +115,34 @@ class Parquet(FileFormat):
         return bytes(output.getvalue())
 
 
-def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any]]:
-    """Unpickle the chunks, and yield their values in lists of limited size."""
+def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any] | pa.Array]:
+    """Unpickle the chunks, and yield their values in lists or arrays of limited size."""
     values: list[Any] = []
     size = 0
     for chunk in chunks:
-        values += pickle.loads(chunk)
-        size += len(chunk)
-        if size >= _SLICE_BYTES or (rows_max is not None and len(values) >= rows_max):
+        content = pickle.loads(chunk)
+        is_array = isinstance(content, pa.Array)
+        if not is_array:
+            values += content
+            size += len(chunk)
+        if values and (is_array or size >= _SLICE_BYTES or (rows_max is not None and len(values) >= rows_max)):
             yield values
             values, size = [], 0
+        if is_array:
+            yield content
     if values:
         yield values
 
 
-def _table(values: list[Any], shape: Any) -> pa.Table:
+def _table(values: list[Any] | pa.Array, shape: Any) -> pa.Table:
     """Convert values to an Arrow table, with a column for each field or the single column `value`."""
-    if not isinstance(shape, ColumnType):
-        column = pa.array(values, shape)
-        if pa.types.is_struct(shape):
-            return pa.table(column.flatten(), names=[field.name for field in shape])
-        return pa.table({_VALUE: column})
-    if shape.name == "struct" and shape.fields:
-        return pa.table(column_types.field_arrays(values, shape), names=list(shape.fields))
-    return pa.table({_VALUE: column_types.array(values, shape)})
+    if isinstance(values, pa.Array):
+        column = widened(values, shape) if isinstance(shape, ColumnType) else values
+    else:
+        column = column_types.array(values, shape) if isinstance(shape, ColumnType) else pa.array(values, shape)
+    if pa.types.is_struct(column.type):
+        return pa.table(column.flatten(), names=[field.name for field in column.type])
+    return pa.table({_VALUE: column})
 
 
 class _Values(ValueMapper):

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from importlib.util import find_spec
+from types import NoneType
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -18,6 +19,7 @@ import msgspec
 from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
+from moldau.connect.record_groups import by_origin, values_of
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.s3.commits import RECORD, Commit, PartitionCommits
 from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
@@ -112,24 +114,24 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
-        if any(type(record.value) is msgspec.Raw for record in records):
+        classes = set(map(type, values_of(records)))
+        if msgspec.Raw in classes:
             records = [msgspec.structs.replace(record, value=parsed(record.value)) for record in records]
+            classes = set(map(type, values_of(records)))
         reasons: dict[int, str] = {}  # keyed by id(record)
-        groups: dict[tuple[str, int], list[SinkRecord]] = {}
-        tombstones = 0
-        for record in records:
-            if record.value is not None or self.null_values == "write":
-                groups.setdefault((record.original_topic or record.topic, record.partition), []).append(record)
-            elif self.null_values == "fail":
-                reasons[id(record)] = _TOMBSTONE
-            else:
-                tombstones += 1
+        kept = records
+        if NoneType in classes and self.null_values != "write":
+            kept = [record for record in records if record.value is not None]
+            if self.null_values == "fail":
+                reasons = {id(record): _TOMBSTONE for record in records if record.value is None}
+        tombstones = len(records) - len(kept)
+        groups = by_origin(kept)
 
         def reject(record: SinkRecord, why: str) -> None:
             reasons[id(record)] = why
 
         now_ms = int(self.clock() * 1000)
-        writers = [self._writers[TopicPartition(*place)] for place in groups]
+        writers = [self._writers[place] for place in groups]
         plans = [writer.plan(group, now_ms, reject) for writer, group in zip(writers, groups.values(), strict=True)]
         if reasons:
             raise BadRecords(

@@ -8,9 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from moldau.connect.columnar.values import UNWRITABLE
 from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.records import SinkRecord, TopicPartition
-from moldau.connect.s3.buffers import UNWRITABLE, PartitionBuffer, Piece, by_file, chunks_of
+from moldau.connect.s3.buffers import PartitionBuffer, Piece, by_file, chunks_of
 from moldau.connect.s3.commits import Commit, File, PartitionCommits
 from moldau.connect.s3.formats import FileFormat
 from moldau.connect.s3.paths import Paths
@@ -116,8 +117,11 @@ class PartitionWriter:
     def _pieces(self, records: Sequence[SinkRecord], directories: Sequence[str], reject: Reject) -> list[Piece]:
         """Group the records by directory, and encode them. Each result has records that can share a file."""
         groups: dict[tuple[str, str], list[SinkRecord]] = {}
-        for record, path in zip(records, directories, strict=True):
-            groups.setdefault((record.topic, path), []).append(record)
+        if len(set(directories)) == 1 and len({record.topic for record in records}) == 1:
+            groups[records[0].topic, directories[0]] = list(records)
+        else:
+            for record, path in zip(records, directories, strict=True):
+                groups.setdefault((record.topic, path), []).append(record)
         pieces = []
         for directory, group in groups.items():
             try:

@@ -17,14 +17,14 @@ from typing import Any, NamedTuple
 import msgspec
 import pyarrow as pa
 
+from moldau.connect.columnar.values import Mixed, plain_json
 from moldau.connect.converters.inference import TYPE_OF_CLASS
-from moldau.connect.s3.formats import Mixed, plain_json
 
 _COLUMNS_MAX = 1000  # The maximum number of columns in a file. It is exceeded only if a single record has more fields.
-_DEPTH_MAX = 20
+DEPTH_MAX = 20
 _EXACT_IN_DOUBLE = 1 << 53
 
-_ARROW = {
+SCALARS = {
     "null": pa.null(),
     "boolean": pa.bool_(),
     "int": pa.int64(),
@@ -43,7 +43,7 @@ _WIDER = {frozenset({"int", "long"}): "long", frozenset({"int", "double"}): "dou
 class ColumnType(NamedTuple):
     """The inferred type of a column.
 
-    `name` is a key of `_ARROW`, or "digits", "json", "struct" or "list". A list has a single field, `item`.
+    `name` is a key of `SCALARS`, or "digits", "json", "struct" or "list". A list has a single field, `item`.
     """
 
     name: str
@@ -87,7 +87,7 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
             return _alone(DIGITS, values) if any(value.bit_length() < 64 for value in values) else DIGITS
         return ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
     if kind in (Decimal, msgspec.Raw):
-        if all(map(_is_double, values)):
+        if all(map(is_double, values)):
             return ColumnType("double")
         return _alone(DIGITS if kind is Decimal or bytes(values[0])[:1] in b"-0123456789" else JSON, values)
     if kind is str:
@@ -96,17 +96,17 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
         return _alone(JSON, values)
     if kind in _NAMES:
         return ColumnType(_NAMES[kind])
-    if depth >= _DEPTH_MAX or kind not in (dict, list, tuple):
+    if depth >= DEPTH_MAX or kind not in (dict, list, tuple):
         return JSON
     if kind is not dict:
-        return _nested("list", {"item": inferred(list(chain.from_iterable(values)), depth + 1)})
+        return nested("list", {"item": inferred(list(chain.from_iterable(values)), depth + 1)})
     names = dict.fromkeys(chain.from_iterable(values))
     if set(map(type, names)) - {str} or (len(names) > _COLUMNS_MAX and (depth or len(values) > 1)):
         raise Mixed
     "".join(names).encode()
-    if (repeats := _case_repeats(names)) and repeats > max(map(_case_repeats, values)):
+    if (repeats := case_repeats(names)) and repeats > max(map(case_repeats, values)):
         raise Mixed
-    return _nested("struct", {name: inferred([value.get(name) for value in values], depth + 1) for name in names})
+    return nested("struct", {name: inferred([value.get(name) for value in values], depth + 1) for name in names})
 
 
 def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
@@ -119,7 +119,7 @@ def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
     return kind
 
 
-def _case_repeats(names: Collection[str]) -> int:
+def case_repeats(names: Collection[str]) -> int:
     """Count the names that differ from an earlier name only in case.
 
     Query engines ignore case, so they reject or confuse two such columns in one file.
@@ -127,7 +127,7 @@ def _case_repeats(names: Collection[str]) -> int:
     return len(names) - len(set(map(str.lower, names)))
 
 
-def _is_double(number: Decimal | msgspec.Raw) -> bool:
+def is_double(number: Decimal | msgspec.Raw) -> bool:
     """Return whether the number keeps its value when it is converted to a double and back to text."""
     try:
         exact = number if isinstance(number, Decimal) else Decimal(bytes(number).decode())
@@ -136,7 +136,7 @@ def _is_double(number: Decimal | msgspec.Raw) -> bool:
         return False
 
 
-def _nested(name: str, fields: dict[str, ColumnType]) -> ColumnType:
+def nested(name: str, fields: dict[str, ColumnType]) -> ColumnType:
     """Return a struct or list type with these fields, and count its leaf columns."""
     return ColumnType(name, fields, max(1, sum(field.columns for field in fields.values())))
 
@@ -152,9 +152,9 @@ def joined(first: ColumnType, second: ColumnType) -> ColumnType:
             return ColumnType(wider)
         raise Mixed
     fields = first.fields | {name: joined(first.fields.get(name, NULL), kind) for name, kind in second.fields.items()}
-    if _case_repeats(fields) > max(_case_repeats(first.fields), _case_repeats(second.fields)):
+    if case_repeats(fields) > max(case_repeats(first.fields), case_repeats(second.fields)):
         raise Mixed
-    merged = _nested(first.name, fields)
+    merged = nested(first.name, fields)
     if merged.columns > max(_COLUMNS_MAX, first.columns):
         raise Mixed
     return merged
@@ -170,7 +170,7 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
     if new.name != known.name or not (new.fields or known.fields):
         return new
     fields = known.fields | {name: updated(known.fields.get(name, NULL), kind) for name, kind in new.fields.items()}
-    merged = _nested(new.name, fields)
+    merged = nested(new.name, fields)
     return merged if merged.columns <= _COLUMNS_MAX else new
 
 
@@ -186,7 +186,7 @@ def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
         return kind
     known_fields = known.fields if known.name == kind.name else {}
     fields = {name: without_nulls(field, known_fields.get(name, NULL)) for name, field in kind.fields.items()}
-    return _nested(kind.name, {name: field for name, field in fields.items() if field.name != "null"} or fields)
+    return nested(kind.name, {name: field for name, field in fields.items() if field.name != "null"} or fields)
 
 
 def valueless_paths(kind: ColumnType, prefix: str = "") -> list[str]:
@@ -201,7 +201,7 @@ def valueless_paths(kind: ColumnType, prefix: str = "") -> list[str]:
 def without_valueless(kind: ColumnType) -> ColumnType:
     """Remove the fields that contain only the null type. Keep them if no column would remain."""
     fields = {name: without_valueless(field) for name, field in kind.fields.items() if _has_values(field)}
-    return _nested(kind.name, fields) if fields else kind
+    return nested(kind.name, fields) if fields else kind
 
 
 def _has_values(kind: ColumnType) -> bool:
@@ -215,8 +215,8 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
         values = [
             value if value is None else float(bytes(value) if type(value) is msgspec.Raw else value) for value in values
         ]
-    if kind.name in _ARROW:
-        return pa.array(values, _ARROW[kind.name])
+    if kind.name in SCALARS:
+        return pa.array(values, SCALARS[kind.name])
     if not kind.fields:  # Store the values as JSON text. This includes empty structs, which Parquet does not support.
         texts = pa.array([None if value is None else plain_json(value).decode() for value in values], pa.string())
         is_json = kind != DIGITS and hasattr(pa, "json_")
@@ -227,10 +227,10 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
         offsets = pa.array([0, *accumulate(map(len, lists))], pa.int32())
         items = array(list(chain.from_iterable(lists)), kind.fields["item"])
         return pa.ListArray.from_arrays(offsets, items, mask=nulls)
-    return pa.StructArray.from_arrays(field_arrays(values, kind), list(kind.fields), mask=nulls)
+    return pa.StructArray.from_arrays(_field_arrays(values, kind), list(kind.fields), mask=nulls)
 
 
-def field_arrays(values: Sequence[Any], kind: ColumnType) -> list[pa.Array]:
+def _field_arrays(values: Sequence[Any], kind: ColumnType) -> list[pa.Array]:
     """Return one Arrow array for each field of a struct type."""
     rows = [value or {} for value in values]
     return [array([row.get(name) for row in rows], field) for name, field in kind.fields.items()]
