@@ -88,6 +88,7 @@ nav:
           - connect/listeners.md
           - connect/elasticsearch.md
           - connect/s3.md
+          - connect/iceberg.md
           - connect/http-sinks.md
       - Every connector:
           - connect/converters.md
@@ -196,6 +197,7 @@ nav:
           - reference/connectors/listeners.md
           - reference/connectors/elasticsearch.md
           - reference/connectors/s3.md
+          - reference/connectors/iceberg.md
           - reference/connectors/http-sinks.md
       - Stream programs:
           - Types and formats: reference/streams/types.md

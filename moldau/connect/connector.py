@@ -352,6 +352,7 @@ class SinkConnector(Connector, ABC):
     takes_rows = False  # whether the worker should pass batches as RowRecords when it can
     exact_numbers = False
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
+    restores_types = False  # whether values should get the types that a capture connector has put into their headers
     reads_history_epochs = False  # whether the worker should set `history_epochs`
     stores_offsets = False
 

@@ -22,6 +22,7 @@ _MODULES = {
     "console": ("jinja2",),
     "mysql": ("pymysql", "pymysqlreplication"),
     "parquet": ("pyarrow", "obstore"),
+    "iceberg": ("pyiceberg", "pyiceberg_core", "pyarrow", "sqlalchemy"),
     "tiered": ("obstore", "cryptography"),
     "schema": ("jsonschema",),
     "security": ("cryptography", "jose"),
@@ -40,6 +41,7 @@ _BY_VALUE = {
     "connect": r"Jdbc(Sink|Source)|PostgresConnector|^(jdbc:)?postgresql[:+]",
     "mysql": r"(MySql|MariaDb)Connector|^(jdbc:)?(mysql|mariadb)[:+]",
     "parquet": r"S3Sink",
+    "iceberg": r"IcebergSink",
     "schema": r"(Protobuf|JsonSchema)Converter",
 }
 

@@ -67,6 +67,7 @@ BUILT_IN: tuple[Plugin, ...] = (
         "OpenSearchSink",
     ),
     _built_in("S3Sink", "s3.sink:S3Sink", f"{_CONFLUENT}.s3.S3SinkConnector"),
+    _built_in("IcebergSink", "iceberg.sink:IcebergSink", "org.apache.iceberg.connect.IcebergSinkConnector"),
 )
 
 

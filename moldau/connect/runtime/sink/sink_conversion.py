@@ -97,6 +97,10 @@ class SinkConversion:
             if self._types is not None and sink.takes_runs and not chain:
                 self._runs = RunFinder(ReaderChoice(config.key_converter, config.value_converter), self._decoded)
             stop_unstarted(sink)
+        # Unlike a SQL sink, such a sink does not use keys, so it needs nothing restored in records without headers.
+        self._restores_only_headers = getattr(config.kind, "restores_types", False)
+        if self._restores_only_headers:
+            self._types = RestoredTypes(config.key_converter, config.value_converter, chain, ())
 
     def repeats_headers(self, first: Message) -> bool:
         """Return whether a batch that begins with this message probably has change events with equal headers."""
@@ -242,6 +246,8 @@ class SinkConversion:
                 key_schemas,
             )
         )
+        if self._restores_only_headers and not needs_restoring(headers):
+            return records
         typed = records if self._types is None else self._types.restore_all(records)
         if self._late_types is not None and typed is not records:
             self._plain.update(zip(map(id, typed), records, strict=True))

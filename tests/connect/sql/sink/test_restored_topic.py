@@ -312,6 +312,24 @@ def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch:
     assert sorted(row["n"] for row in s3_memory.rows(s3_memory.objects(store))) == [1, 2, 3, 4, 5, 101, 102, 103, 104]
 
 
+@pytest.mark.slow
+def test_an_iceberg_sink_stops_too_until_its_offsets_are_set(node: Node, tmp_path: Path) -> None:
+    from tests.support.apps.iceberg_lake import Lake  # `make test` does not install pyiceberg.
+
+    with Lake(tmp_path) as lake:
+        node.config = {"name": "c", "connector.class": "IcebergSink", "topics": "lines", **lake.settings}
+        node.lose_written_records()
+        node.produce(101, 102, 103)
+        node.produce(104, partition=1)
+        for _ in range(2):
+            assert isinstance(node.run_sink(), SinkHistoryLost)
+        settings = WorkerSettings(QUICK)
+        changes = [(FIRST, {"kafka_offset": 2}), ({**FIRST, "kafka_partition": 1}, {"kafka_offset": 0})]
+        offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+        assert node.run_sink() is None
+        assert lake.numbers() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
+
+
 def test_an_s3_sink_stops_if_the_lost_records_were_filtered_out(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", MemoryStore())
     sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}

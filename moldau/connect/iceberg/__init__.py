@@ -1,0 +1,1 @@
+"""The sink that appends records to an Apache Iceberg table."""

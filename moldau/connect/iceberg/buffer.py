@@ -1,0 +1,84 @@
+"""Buffers a task's rows as Arrow columns, and writes them as a data file for each partition of the table."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyiceberg.io.pyarrow import write_file
+from pyiceberg.manifest import DataFile
+from pyiceberg.partitioning import PartitionFieldValue, PartitionKey
+from pyiceberg.schema import Schema
+from pyiceberg.table import Table, WriteTask
+
+from moldau.connect.iceberg.table import TableChanged
+
+_RECENT_MAX = 32  # Live input comes in tiny batches. They are merged, because each array has a fixed overhead.
+
+
+@dataclass
+class _Rows:
+    """Rows that were fitted to one version of the table's schema."""
+
+    schema: Schema
+    merged: list[pa.Table] = field(default_factory=list)
+    recent: list[pa.Table] = field(default_factory=list)
+
+
+class RowBuffer:
+    """Holds the rows since the last commit. `size` is their size in bytes."""
+
+    def __init__(self) -> None:
+        self._by_schema: dict[int, _Rows] = {}
+        self.size = 0
+
+    def add(self, batch: pa.Table, schema: Schema) -> None:
+        """Buffer rows that have all columns of `schema`."""
+        rows = self._by_schema.setdefault(schema.schema_id, _Rows(schema))
+        rows.recent.append(batch)
+        self.size += batch.nbytes
+        if len(rows.recent) >= _RECENT_MAX:
+            rows.merged.append(pa.concat_tables(rows.recent).combine_chunks())
+            rows.recent.clear()
+
+    def write(self, table: Table) -> list[DataFile]:
+        """Write the rows to new files, which are not yet part of the table."""
+        files: list[DataFile] = []
+        for rows in self._by_schema.values():
+            columns = pa.concat_tables(rows.merged + rows.recent).combine_chunks()
+            rows.merged = [columns]  # This frees the parts.
+            rows.recent.clear()
+            # A file keeps the schema of its rows. Columns that were added later would take memory, although null.
+            metadata = table.metadata.model_copy(update={"current_schema_id": rows.schema.schema_id})
+            for key, part in _by_partition(columns, rows.schema, table):
+                task = WriteTask(uuid.uuid4(), 0, rows.schema, part.to_batches(), partition_key=key)
+                files += write_file(table.io, metadata, iter([task]))
+        for file in files:
+            file.spec_id = table.spec().spec_id
+        return files
+
+
+def _by_partition(rows: pa.Table, schema: Schema, table: Table) -> Iterator[tuple[PartitionKey | None, pa.Table]]:
+    """Split rows by the table's partitioning."""
+    spec = table.spec()
+    if not spec.fields:
+        yield None, rows
+        return
+    keys = {}
+    for part in spec.fields:
+        if schema.find_column_name(part.source_id) is None:
+            raise TableChanged("the table is now partitioned by a new column, so the task reads its records again")
+        accessor = schema.accessor_for_field(part.source_id)
+        column = rows.column(accessor.position)
+        while accessor.inner is not None:
+            accessor = accessor.inner
+            column = column.flatten()[accessor.position]
+        keys[str(part.field_id)] = part.transform.pyarrow_transform(schema.find_type(part.source_id))(column)
+    numbered = pa.table(keys | {"row": pc.indices_nonzero(pa.repeat(True, len(rows)))})
+    groups = numbered.group_by(list(keys), use_threads=False).aggregate([("row", "list")])
+    for index, numbers in enumerate(groups["row_list"]):
+        values = [PartitionFieldValue(part, groups[str(part.field_id)][index].as_py()) for part in spec.fields]
+        yield PartitionKey(values, spec, schema), rows if len(groups) == 1 else rows.take(numbers.values)

@@ -1,0 +1,145 @@
+"""Fits a batch of records to the table. It adds missing columns, and sets aside the odd values of log records."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+import pyarrow as pa
+from pyiceberg.io.pyarrow import schema_to_pyarrow
+from pyiceberg.schema import Schema
+from pyiceberg.types import StringType
+
+from moldau.connect.columnar.arrays import field_values
+from moldau.connect.columnar.values import UNWRITABLE, plain_json
+from moldau.connect.connector import BadRecords
+from moldau.connect.iceberg.new_columns import NewColumns
+from moldau.connect.iceberg.settings import TIME_TRANSFORMS, IcebergSettings
+from moldau.connect.iceberg.table import SinkTable
+from moldau.connect.iceberg.values import fitted_column, is_empty
+from moldau.connect.log_records import OmissionWarnings, is_log_record
+from moldau.connect.records import SinkRecord
+
+UNFIT = "moldau_unfit"  # the column that keeps a log record's unfit values, as a JSON object
+
+Misfits = dict[int, list[str]]  # the names of the fields that do not fit, by the index of their record
+
+
+class RowFitter:
+    """Converts records whose values are objects to Arrow columns with the table's schema."""
+
+    def __init__(self, table: SinkTable, settings: IcebergSettings) -> None:
+        self._table = table
+        self._settings = settings
+        self._schema_id: int | None = None
+        self._fields: dict[str, pa.Field] = {}
+        self._omissions = OmissionWarnings(f"add the string column {UNFIT} to keep such values", "cannot hold")
+        self._moves = OmissionWarnings("check the column's type", "cannot always hold", f", so it may be in {UNFIT}")
+
+    def fit(self, records: Sequence[SinkRecord], rows: Sequence[dict[str, Any]]) -> pa.Table:
+        """Return the records' values, `rows`, as columns. Raise BadRecords for records that the table cannot hold."""
+        if self._table.loaded is None:
+            self._create(records)
+        columns, misfits = self._columns(rows)
+        # A batch with several schemas may need a round for each of them.
+        while misfits and self._add_columns([records[index] for index in sorted(misfits)]):
+            columns, misfits = self._columns(rows)
+        if misfits:
+            self._reject(records, misfits)
+            self._set_aside(rows, misfits, columns)
+        return pa.table(columns, pa.schema(self._fields.values()))
+
+    def _create(self, records: Sequence[SinkRecord]) -> None:
+        self._table.refresh()
+        if self._table.loaded is None:
+            new = self._new_columns(records)
+            if not new.found:
+                raise BadRecords(dict.fromkeys(range(len(records)), "it has no values from which to create the table"))
+            self._table.create(new.as_schema())
+
+    def _add_columns(self, records: Sequence[SinkRecord]) -> bool:
+        """Add the columns that the records need, if that is allowed. Return whether the schema has changed."""
+        if self._settings.adds_columns and self._new_columns(records).found:
+            self._table.refresh()  # Another task may have added the columns.
+            self._table.add_columns(self._new_columns(records).found)
+        return self._table.current.schema().schema_id != self._schema_id
+
+    def _new_columns(self, records: Sequence[SinkRecord]) -> NewColumns:
+        """Return the columns that the table lacks for these records."""
+        schema = self._table.loaded.schema() if self._table.loaded else Schema()
+        has_logs = any(map(is_log_record, records))
+        times = {rule.column for rule in self._settings.partition_rules if rule.transform in TIME_TRANSFORMS}
+        new = NewColumns(schema, times | {"timestamp"} if has_logs else times, self._settings.columns_max)
+        by_schema: dict[int, list[SinkRecord]] = {}
+        for record in records:
+            by_schema.setdefault(id(record.value_schema), []).append(record)
+        for group in reversed(by_schema.values()):
+            new.search(schema.as_struct(), [record.value for record in group], group[0].value_schema)
+        if has_logs and UNFIT not in schema.column_names:
+            new.found[(UNFIT,)] = StringType()
+        return new
+
+    def _columns(self, rows: Sequence[dict[str, Any]]) -> tuple[dict[str, pa.Array], Misfits]:
+        """Return an array for each column of the table, and the fields that the arrays do not contain."""
+        schema = self._table.current.schema()
+        if schema.schema_id != self._schema_id:
+            self._fields = {field.name: field for field in schema_to_pyarrow(schema, include_field_ids=False)}
+            self._schema_id = schema.schema_id
+        names: set[str] = set().union(*rows)
+        columns = {}
+        misfits: Misfits = {}
+        for name, field in self._fields.items():
+            if name in names or not field.nullable:
+                columns[name], unfit = fitted_column(field_values(rows, name), field)
+                for index in unfit:
+                    misfits.setdefault(index, []).append(name)
+            else:
+                columns[name] = pa.nulls(len(rows), field.type)
+        if unknown := names - columns.keys():
+            for index, row in enumerate(rows):
+                for name in unknown.intersection(row):
+                    if not is_empty(row[name]):
+                        misfits.setdefault(index, []).append(name)
+        return columns, misfits
+
+    def _reject(self, records: Sequence[SinkRecord], misfits: Misfits) -> None:
+        """Raise BadRecords, unless all unfit values belong to log records and their columns may be null."""
+        reasons = {}
+        for index, names in misfits.items():
+            required = [name for name in names if name in self._fields and not self._fields[name].nullable]
+            if required or not is_log_record(records[index]):
+                reasons[index] = self._reason(min(required or names, key=str))
+        if reasons:
+            raise BadRecords(reasons)
+
+    def _reason(self, name: str) -> str:
+        if name in self._fields:
+            column = self._table.current.schema().find_field(name)
+            kind = f"{'required ' * column.required}{column.field_type}"
+            return f"the field {name!r} does not fit its column ({kind:.200}); convert it, or change the table"
+        advice = "add it, or set iceberg.tables.evolve-schema-enabled=true"
+        if self._settings.adds_columns:
+            advice = "rename the field if a column has a similar name, or raise moldau.columns.max"
+        return f"table {self._settings.table_name} has no column {name!r:.200}; {advice}"
+
+    def _set_aside(self, rows: Sequence[dict[str, Any]], misfits: Misfits, columns: dict[str, pa.Array]) -> None:
+        """Put the unfit values of log records into the column UNFIT if it exists, and report them."""
+        is_kept = UNFIT in columns and pa.types.is_large_string(columns[UNFIT].type)
+        if is_kept:
+            texts = columns[UNFIT].to_pylist()
+            for index, names in misfits.items():
+                moved = {*names, UNFIT}
+                texts[index] = _json({name: value for name, value in rows[index].items() if name in moved})
+            columns[UNFIT] = pa.array(texts, pa.large_string())
+        fields = Counter(name for names in misfits.values() for name in names)
+        self._settings.counts["unfit_log_values" if is_kept else "omitted_log_fields"] += fields.total()
+        (self._moves if is_kept else self._omissions).warn(f"table {self._settings.table_name}", fields)
+
+
+def _json(values: dict[str, Any]) -> bytes:
+    """Encode values as JSON. If that fails, as for a lone surrogate, store them in Python's notation."""
+    try:
+        return plain_json(values)
+    except UNWRITABLE:
+        return plain_json({ascii(name).strip("'"): ascii(value) for name, value in values.items()})

@@ -1,0 +1,169 @@
+"""Declares and validates the settings of the Iceberg sink, which have the names of Iceberg's Kafka connector."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from moldau.connect.connector import Connector
+from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, under
+
+TIME_TRANSFORMS = ("year", "month", "day", "hour")
+
+_CATALOG = "iceberg.catalog."
+_TABLE_PROPERTIES = "iceberg.tables.auto-create-props."
+# Java's tasks commit through a coordinator and a control topic. Ours commit directly, and all new columns are optional.
+_WITHOUT_EFFECT = ("iceberg.control.", "iceberg.kafka.", "iceberg.coordinator.", "iceberg.tables.schema-force-optional")
+_ONLY_APPENDS = "the sink only appends, and stores change events as a history; remove this, or upsert with the SQL sink"
+_ONE_TABLE = "a sink writes one table; run a sink for each table, and choose its records with topics or a Filter"
+# The advice for each unsupported setting, by the end of its name.
+_UNSUPPORTED = {
+    "upsert-mode-enabled": _ONLY_APPENDS,
+    "cdc-field": _ONLY_APPENDS,
+    "id-columns": _ONLY_APPENDS,
+    "dynamic-enabled": _ONE_TABLE,
+    "route-field": _ONE_TABLE,
+    "route-regex": _ONE_TABLE,
+    "commit-branch": "the sink writes only to the main branch; remove this",
+    "schema-case-insensitive": "names must match exactly; rename fields with the ReplaceField transform",
+    "catalog-impl": "a Java class cannot be loaded; set iceberg.catalog.type",
+}
+_TRANSFORM = re.compile(r"(year|month|day|hour|identity)s?\(([^(),]+)\)|(bucket|truncate)\(([^(),]+),\s*([1-9]\d*)\)")
+
+
+class PartitionRule(NamedTuple):
+    """One field of a table's partitioning. `transform` is spelled as in Iceberg's metadata, such as `bucket[8]`."""
+
+    column: str
+    transform: str
+
+
+class IcebergSettings(Connector):
+    """The settings of the Iceberg sink."""
+
+    table_name = Setting("iceberg.tables", str, doc="The table, as NAMESPACE.NAME.")
+    catalog_name = Setting("iceberg.catalog", str, "iceberg", doc="The name of the catalog.")
+    catalog_type = Setting(
+        "iceberg.catalog.type",
+        str,
+        None,
+        allowed=["sql", "rest", "glue", "hive"],
+        doc="The kind of catalog. By default, it follows from the URI.",
+    )
+    catalog_uri = Setting(
+        "iceberg.catalog.uri", str, None, doc="The catalog's address, such as `sqlite:///catalog.db` or an HTTP URL."
+    )
+    warehouse = Setting(
+        "iceberg.catalog.warehouse",
+        str,
+        None,
+        doc="The folder or S3 URL for new tables, or the name of a REST catalog's warehouse.",
+    )
+    creates = Setting(
+        "iceberg.tables.auto-create-enabled", bool, False, doc="Whether to create a missing table and its namespace."
+    )
+    evolves = Setting(
+        "iceberg.tables.evolve-schema-enabled",
+        bool,
+        None,
+        doc="Whether to add missing columns. By default, they are added if the sink may create the table.",
+    )
+    partition_by = Setting(
+        "iceberg.tables.default-partition-by",
+        str,
+        None,
+        doc="The partitioning of a new table, such as `day(timestamp),host`. The functions are `year`, `month`, `day`, "
+        "`hour`, `bucket(COLUMN, N)` and `truncate(COLUMN, N)`.",
+    )
+    commit_ms = Setting(
+        "iceberg.control.commit.interval-ms", int, 300_000, least=1, doc="The longest that a record is buffered."
+    )
+    buffer_bytes = Setting(
+        "buffer.max.bytes",
+        int,
+        64 << 20,
+        least=1,
+        most=1 << 30,
+        doc="A task commits early when its buffered columns reach this size, uncompressed.",
+    )
+    columns_max = Setting(
+        "moldau.columns.max",
+        int,
+        500,
+        least=1,
+        doc="The sink adds no columns beyond this number, counting nested ones.",
+    )
+    retention_ms = Setting(
+        "moldau.snapshot.retention.ms",
+        int,
+        None,
+        least=1,
+        doc="The age at which the sink expires its own snapshots. By default, it keeps them.",
+    )
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        """Separate the properties of the catalog and the table, and parse the rest. May raise BadSettings."""
+        given = {key: value.strip() for key, value in settings.items() if value.strip()}
+        self._catalog_settings = under(given, _CATALOG)
+        self.table_properties = under(given, _TABLE_PROPERTIES)
+        known = declared(type(self))
+        own = {}
+        problems = {}
+        for key, value in given.items():
+            if advice := next((advice for end, advice in _UNSUPPORTED.items() if key.endswith(end)), None):
+                if value.lower() != "false":
+                    problems[key] = advice
+            elif key in known or not key.startswith((_CATALOG, _TABLE_PROPERTIES, *_WITHOUT_EFFECT)):
+                own[key] = value
+        with collecting(problems):
+            super().__init__(name, own)
+        if problems:
+            raise BadSettings(problems)
+
+    def check(self) -> None:
+        if "," in self.table_name:
+            raise BadSettings({"iceberg.tables": _ONE_TABLE})
+        if not re.fullmatch(r"[^./]+(\.[^./]+)+", self.table_name):
+            raise BadSettings({"iceberg.tables": "it must be a namespace and a name, such as lake.logs"})
+        if self.catalog_uri is None and self.catalog_type != "glue":
+            raise BadSettings({"iceberg.catalog.uri": "set it to a REST catalog's URL, or to sqlite:///catalog.db"})
+        if self._has_sql_catalog and self.creates and self.warehouse is None:
+            raise BadSettings({"iceberg.catalog.warehouse": "set it to the folder or S3 URL for new tables"})
+        with checking("iceberg.tables.default-partition-by"):
+            self.partition_rules = _partition_rules(self.partition_by) if self.partition_by else []
+
+    @property
+    def adds_columns(self) -> bool:
+        return self.creates if self.evolves is None else self.evolves
+
+    @property
+    def _has_sql_catalog(self) -> bool:
+        return self.catalog_type == "sql" or (self.catalog_uri or "").startswith(("sqlite", "postgresql"))
+
+    @property
+    def catalog_properties(self) -> dict[str, str]:
+        """The properties for pyiceberg's catalog."""
+        properties = dict(self._catalog_settings)
+        if self._has_sql_catalog and self.warehouse and ":/" not in self.warehouse:
+            # A table stores the paths of its files, and readers have other working directories.
+            properties["warehouse"] = f"file://{Path(self.warehouse).resolve()}"
+        if "s3.endpoint" in properties and "client.region" not in properties:
+            properties.setdefault("s3.region", "us-east-1")  # Without a region, pyiceberg asks AWS about the bucket.
+        return properties
+
+
+def _partition_rules(text: str) -> list[PartitionRule]:
+    """Parse a list such as `day(timestamp),host`. Raise ValueError if it is malformed."""
+    rules = []
+    for item in map(str.strip, re.split(r",(?![^(]*\))", text)):
+        if match := _TRANSFORM.fullmatch(item):
+            rules.append(PartitionRule((match[2] or match[4]).strip(), match[1] or f"{match[3]}[{match[5]}]"))
+        elif re.fullmatch(r"[^()]+", item):
+            rules.append(PartitionRule(item, "identity"))
+        else:
+            raise ValueError(f"{item!r} is neither a column nor a function such as day(COLUMN) or bucket(COLUMN, 8)")
+    if len({rule.column for rule in rules}) < len(rules):
+        raise ValueError("each column may appear only once")
+    return rules

@@ -1,0 +1,204 @@
+"""Loads, creates and changes the sink's table through its catalog.
+
+Exactly-once delivery rests on two rules. A commit is built only on a version of the table that has the positions from
+which the task has read. And each change of positions adds a snapshot, which the catalog accepts only if the main branch
+has not moved since that version. Of two commits that start at the same position, at most one can therefore succeed.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from pyiceberg import exceptions
+from pyiceberg.catalog import load_catalog
+from pyiceberg.manifest import DataFile
+from pyiceberg.partitioning import PARTITION_FIELD_ID_START, PartitionField, PartitionSpec
+from pyiceberg.schema import Schema
+from pyiceberg.table import Table, TableProperties
+from pyiceberg.transforms import parse_transform
+from pyiceberg.types import IcebergType
+from sqlalchemy.exc import OperationalError
+
+from moldau.connect.batching import TargetUnavailable
+from moldau.connect.iceberg.positions import Positions, as_properties, read_positions
+from moldau.connect.iceberg.settings import IcebergSettings
+from moldau.core.base.errors import ConfigError, MoldauError
+
+logger = logging.getLogger("moldau.connect")
+
+_WRITER = "moldau.connector"  # the entry of a snapshot's summary that names the connector
+_ATTEMPTS = 5  # After this many conflicts with other writers, the worker waits before the next attempt.
+_TRANSIENT = (
+    OSError,
+    OperationalError,
+    exceptions.CommitStateUnknownException,
+    exceptions.ServerError,
+    exceptions.ServiceUnavailableError,
+)
+# Without these properties, each commit would leave one more metadata file, and one more manifest for queries to read.
+_NEW_TABLE = {
+    TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED: "true",
+    TableProperties.MANIFEST_MERGE_ENABLED: "true",
+}
+
+
+class TableChanged(MoldauError):
+    """The task's buffered records can no longer be committed. The task restarts from the table's offsets."""
+
+
+class Commit(NamedTuple):
+    """Data files, with the positions before and after their records."""
+
+    before: Positions
+    after: Positions
+    files: Sequence[DataFile] = ()
+
+
+@contextmanager
+def translated_errors(table: str) -> Iterator[None]:
+    """Turn the errors of the catalog and the file store into errors that the worker retries or explains."""
+    try:
+        yield
+    except exceptions.CommitFailedException as error:
+        raise TargetUnavailable(f"another writer has changed table {table}: {error}", random.random()) from error
+    except _TRANSIENT as error:
+        raise TargetUnavailable(f"the catalog or the files of table {table} are unavailable: {error}") from error
+    except (exceptions.UnauthorizedError, exceptions.ForbiddenError, exceptions.OAuthError) as error:
+        raise ConfigError(
+            f"the catalog denies access to table {table} ({error}); check iceberg.catalog.credential or .token"
+        ) from error
+
+
+class SinkTable:
+    """The table of one task. `loaded` is its last known version, or None while it does not exist."""
+
+    def __init__(self, settings: IcebergSettings) -> None:
+        self._settings = settings
+        self._name = settings.table_name
+        self.loaded: Table | None = None
+        try:
+            self.catalog = load_catalog(settings.catalog_name, **settings.catalog_properties)
+        except (ValueError, ImportError, exceptions.NotInstalledError) as error:
+            raise ConfigError(f"the catalog cannot be opened ({error}); check iceberg.catalog.*") from error
+
+    @property
+    def current(self) -> Table:
+        """The last known version of a table that exists."""
+        assert self.loaded is not None
+        return self.loaded
+
+    @property
+    def positions(self) -> Positions:
+        return read_positions(self.loaded.properties, self._settings.name) if self.loaded else {}
+
+    def refresh(self) -> None:
+        """Load the table's latest version. Raise TableChanged if the table was dropped."""
+        latest = None
+        with suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
+            latest = self.catalog.load_table(self._name)
+        if self.loaded and (latest is None or latest.metadata.table_uuid != self.loaded.metadata.table_uuid):
+            raise TableChanged(f"table {self._name} was dropped; to fill it again, reset the connector's offsets")
+        if latest is None and not self._settings.creates:
+            raise ConfigError(
+                f"table {self._name} does not exist; create it, or set iceberg.tables.auto-create-enabled=true"
+            )
+        if latest and latest.format_version > 2:
+            raise ConfigError(f"table {self._name} has format version {latest.format_version}; use one of version 2")
+        self.loaded = latest
+
+    def create(self, schema: Schema) -> None:
+        """Create the table, unless another task has just done so."""
+        spec = self._partition_spec(schema)
+        namespace = self._name.rpartition(".")[0]
+        if not self.catalog.namespace_exists(namespace):
+            try:
+                self.catalog.create_namespace(namespace)
+            except Exception:  # Each catalog has its own error for a race between two tasks.
+                if not self.catalog.namespace_exists(namespace):
+                    raise
+        properties = _NEW_TABLE | self._settings.table_properties
+        with suppress(exceptions.TableAlreadyExistsError):
+            self.catalog.create_table(self._name, schema, partition_spec=spec, properties=properties)
+        self.refresh()
+
+    def _partition_spec(self, schema: Schema) -> PartitionSpec:
+        fields = []
+        for number, rule in enumerate(self._settings.partition_rules, PARTITION_FIELD_ID_START):
+            problem = f"iceberg.tables.default-partition-by: cannot partition by {rule.column}"
+            if rule.column not in schema.column_names:
+                raise ConfigError(
+                    f"{problem}, because the first records have no such value; correct it, or create the table yourself"
+                )
+            source = schema.find_field(rule.column)
+            transform = parse_transform(rule.transform)
+            if not transform.can_transform(source.field_type):
+                raise ConfigError(f"{problem}, because {transform} does not apply to the type {source.field_type}")
+            suffix = "" if rule.transform == "identity" else "_" + rule.transform.partition("[")[0]
+            fields.append(PartitionField(source.field_id, number, transform, rule.column + suffix))
+        return PartitionSpec(*fields)
+
+    def add_columns(self, columns: Mapping[tuple[str, ...], IcebergType]) -> None:
+        """Add optional columns, given by their paths."""
+        with self.current.update_schema() as update:
+            for path, kind in columns.items():
+                update.add_column(path, kind)
+
+    def commit(self, commit: Commit) -> None:
+        """Append the files and store the positions, atomically. After any error, the call can safely be repeated."""
+        for _ in range(_ATTEMPTS - 1):
+            with suppress(exceptions.CommitFailedException):
+                self._try_commit(commit)
+                return
+        self._try_commit(commit)
+
+    def _try_commit(self, commit: Commit) -> None:
+        self.refresh()
+        table = self.current
+        stored = self.positions
+        if commit.after.items() <= stored.items():
+            return  # An earlier attempt has succeeded, but its response was lost.
+        for place in commit.after:
+            if stored.get(place) != commit.before.get(place):
+                raise TableChanged(
+                    f"another task has written {place.topic}-{place.partition} to table {self._name}, "
+                    "so this task continues from the table's offsets"
+                )
+        if any(file.spec_id != table.spec().spec_id for file in commit.files):
+            raise TableChanged(
+                f"the partitioning of table {self._name} has changed, so the task writes its files again"
+            )
+        # pyiceberg would retry on a newer version without the checks above. This changes only our copy of the table.
+        properties = table.properties | {TableProperties.COMMIT_NUM_RETRIES: "0"}
+        table.metadata = table.metadata.model_copy(update={"properties": properties})
+        with table.transaction() as transaction:
+            with transaction.update_snapshot({_WRITER: self._settings.name}).merge_append() as append:
+                for file in commit.files:
+                    append.append_data_file(file)
+            transaction.set_properties(as_properties(stored | commit.after, self._settings.name))
+
+    def expire_snapshots(self, before_ms: int) -> int:
+        """Expire this connector's older snapshots, and return their number. A failure is only logged.
+
+        The manifests that no other snapshot uses are deleted. Data files are never deleted.
+        """
+        table = self.current
+        named = {ref.snapshot_id for ref in table.refs().values()}
+        own = [each for each in table.snapshots() if each.summary and each.summary[_WRITER] == self._settings.name]
+        expired = [each for each in own if each.timestamp_ms < before_ms and each.snapshot_id not in named]
+        if not expired or table.properties.get("gc.enabled", "").lower() == "false":
+            return 0
+        try:
+            unused = {manifest.manifest_path for snapshot in expired for manifest in snapshot.manifests(table.io)}
+            table.maintenance.expire_snapshots().by_ids([snapshot.snapshot_id for snapshot in expired]).commit()
+            for snapshot in table.snapshots():
+                unused -= {manifest.manifest_path for manifest in snapshot.manifests(table.io)}
+            for path in unused | {snapshot.manifest_list for snapshot in expired}:
+                table.io.delete(path)
+        except (*_TRANSIENT, exceptions.CommitFailedException, exceptions.RESTError, ValueError) as error:
+            logger.warning("old snapshots of table %s could not be removed this time: %.300s", self._name, error)
+            return 0
+        return len(expired)

@@ -1,0 +1,160 @@
+"""Converts values to the type of a table's column, without rounding or truncating any."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from moldau.connect.columnar.arrays import plain_column
+from moldau.connect.columnar.column_types import is_double
+from moldau.connect.columnar.values import UNWRITABLE, plain_json
+from moldau.connect.json_numbers import NON_FINITE
+from moldau.connect.transforms.data import parsed
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECONDS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
+_LOSSLESS_CASTS = {  # Arrow raises an error if one of these casts would change a value.
+    (pa.string(), pa.large_string()),
+    (pa.binary(), pa.large_binary()),
+    (pa.int64(), pa.int32()),
+    (pa.int64(), pa.float64()),
+}
+
+
+class Unfit(ValueError):
+    """A column cannot hold a value."""
+
+
+def fitted_column(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, list[int]]:
+    """Return the values as an array of the field's type, and the indexes of those that do not fit and became null."""
+    if column := plain_column(values):
+        with suppress(ValueError):
+            return _cast(column.array, field), []
+    return fitted_one_by_one(values, field)
+
+
+def fitted_one_by_one(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, list[int]]:
+    """Return the same as `fitted_column`, for values of any types."""
+    fitted = []
+    unfit = []
+    for index, value in enumerate(values):
+        try:
+            fitted.append(_fitted(value, field))
+        except UNWRITABLE:
+            fitted.append(None)
+            unfit.append(index)
+    return pa.array(fitted, field.type), unfit
+
+
+def is_empty(value: Any) -> bool:
+    """Return whether a value consists only of nulls, lists and objects. It then has no type, and needs no column."""
+    pending = [value]
+    while pending:
+        item = pending.pop()
+        if isinstance(item, dict | list):
+            pending += item.values() if isinstance(item, dict) else item
+        elif item is not None:
+            return False
+    return True
+
+
+def _cast(array: pa.Array, field: pa.Field) -> pa.Array:
+    """Convert a whole array. Raise ValueError if its values have to be examined separately."""
+    target = field.type
+    if array.null_count and not field.nullable:
+        raise Unfit
+    if pa.types.is_null(array.type):
+        return pa.nulls(len(array), target)
+    if pa.types.is_struct(array.type) and pa.types.is_struct(target):
+        present = {child.name: array.field(index) for index, child in enumerate(array.type)}
+        children = [_cast(present.pop(child.name, pa.nulls(len(array))), child) for child in target]
+        if any(child.null_count < len(child) for child in present.values()):
+            raise Unfit
+        return pa.StructArray.from_arrays(children, fields=list(target), mask=array.is_null())
+    if pa.types.is_list(array.type) and pa.types.is_large_list(target):
+        items = _cast(array.values, target.value_field)
+        return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), items, target, mask=array.is_null())
+    if array.type == target or (array.type, target) in _LOSSLESS_CASTS:
+        return array.cast(target)
+    is_time = array.type == pa.int64() and pa.types.is_timestamp(target)
+    if is_time and all(bound in _MILLISECONDS for bound in pc.min_max(array).as_py().values()):
+        return array.cast(pa.timestamp("ms", target.tz)).cast(target)
+    raise Unfit
+
+
+def _fitted(value: Any, field: pa.Field) -> Any:
+    """Return a value in the form that Arrow needs for the field. Raise one of UNWRITABLE if it does not fit."""
+    target = field.type
+    value = parsed(value)
+    if value is None:
+        if not field.nullable:
+            raise Unfit
+        return None
+    if pa.types.is_large_string(target):
+        return _text(value)
+    if isinstance(value, dict) and pa.types.is_struct(target):
+        row = {child.name: _fitted(value.get(child.name), child) for child in target}
+        if not all(is_empty(value[name]) for name in value.keys() - row.keys()):
+            raise Unfit
+        return row
+    if isinstance(value, dict) and pa.types.is_map(target):
+        return [(_fitted(key, target.key_field), _fitted(item, target.item_field)) for key, item in value.items()]
+    if isinstance(value, list | tuple) and pa.types.is_large_list(target):
+        return [_fitted(item, target.value_field) for item in value]
+    if pa.types.is_temporal(target):
+        return _time(value, target)
+    if type(value) in (int, float, Decimal):
+        return _number(value, target)
+    if type(value) is str and pa.types.is_floating(target) and value in NON_FINITE:
+        return NON_FINITE[value]
+    if target == pa.uuid():
+        return UUID(str(value)).bytes
+    if type(value) is bytes and target in (pa.large_binary(), pa.binary(len(value))):
+        return value
+    if type(value) is bool and pa.types.is_boolean(target):
+        return value
+    raise Unfit
+
+
+def _text(value: Any) -> bytes:
+    """Return any value as UTF-8 text. Values other than strings get their JSON form, without quotes around it."""
+    return value.encode() if isinstance(value, str) else plain_json(value).strip(b'"')
+
+
+def _number(value: int | float | Decimal, target: pa.DataType) -> Any:
+    if pa.types.is_integer(target):
+        limit = 1 << (target.bit_width - 1)
+        if -limit <= value < limit and int(value) == value:
+            return int(value)
+    elif pa.types.is_decimal(target):
+        return pa.scalar(Decimal(str(value)), target).as_py()
+    elif pa.types.is_floating(target) and (isinstance(value, float) or is_double(Decimal(value))):
+        number = float(value)
+        if pa.types.is_float64(target):
+            return number
+        stored = pa.scalar(number, target)
+        # A 32-bit column keeps 0.1, because it prints the same digits.
+        if math.isnan(number) or stored.as_py() == number or float(stored.cast(pa.string()).as_py()) == number:
+            return number
+    raise Unfit
+
+
+def _time(value: Any, target: pa.DataType) -> date | time:
+    """Convert a time, ISO 8601 text, or the milliseconds of a timestamp. A timestamp without a zone is in UTC."""
+    kind: Any = datetime if pa.types.is_timestamp(target) else date if pa.types.is_date(target) else time
+    if type(value) is str:
+        value = kind.fromisoformat(value)
+    elif type(value) is int:
+        value = _EPOCH + timedelta(milliseconds=value)
+    if type(value) is not kind or (isinstance(value, time) and value.tzinfo):
+        raise Unfit
+    assert isinstance(value, date | time)
+    return value.replace(tzinfo=value.tzinfo or UTC).astimezone(UTC) if isinstance(value, datetime) else value

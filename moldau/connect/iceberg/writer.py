@@ -1,0 +1,177 @@
+"""Tracks which records a task has buffered, and commits them to the table together with their offsets."""
+
+from __future__ import annotations
+
+import math
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from moldau.connect.connector import BadRecords
+from moldau.connect.fingerprinting import LOST, LastRecord
+from moldau.connect.iceberg.buffer import RowBuffer
+from moldau.connect.iceberg.positions import Position, Positions
+from moldau.connect.iceberg.rows import RowFitter
+from moldau.connect.iceberg.settings import IcebergSettings
+from moldau.connect.iceberg.table import Commit, SinkTable, TableChanged, translated_errors
+from moldau.connect.record_groups import by_origin, values_of
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.transforms.data import parsed
+from moldau.serialization.retractions import has_retraction, is_retraction
+
+_NOT_AN_OBJECT = "its value is not an object; parse it, or wrap it with the HoistField transform"
+_RETRACTION = "it retracts an earlier result, but the sink only appends; write final results, or use the SQL sink"
+_EXPIRY_INTERVAL_S = 3600  # An expiry reads the manifest list of every snapshot, so not every commit has one.
+
+
+class Progress(NamedTuple):
+    """The next offset of a partition, and the record before that offset if it is known."""
+
+    offset: int
+    last: LastRecord | None
+
+
+class TableWriter:
+    """Buffers and commits the records of one task. Methods that use the table may raise TargetUnavailable."""
+
+    def __init__(self, settings: IcebergSettings, clock: Callable[[], float]) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._name = settings.table_name
+        with translated_errors(self._name):
+            self._table = SinkTable(settings)
+        self._fitter = RowFitter(self._table, settings)
+        self._topic_ids: Mapping[str, str] = {}
+        self._expiry_due_s = 0.0
+        self.clear()
+
+    def clear(self) -> None:
+        """Forget all partitions and their uncommitted records."""
+        self.positions: Positions = {}  # what the table must still have for the next commit to succeed
+        self.stored: dict[TopicPartition, int] = {}  # the offsets after the committed records
+        self.progress: dict[TopicPartition, Progress] = {}  # the offsets after the buffered records
+        self.has_failed = False  # whether the last attempt to commit has failed
+        self._buffer = RowBuffer()
+        self._pending: Commit | None = None  # Its files are written, but it is not known to have succeeded.
+        self._due_s = math.inf
+
+    def restart(self, topic_ids: Mapping[str, str]) -> None:
+        """Start from the table's current positions, with an empty buffer."""
+        self.clear()
+        self._topic_ids = dict(topic_ids)
+        with translated_errors(self._name):
+            self._table.refresh()
+        self.positions = self._table.positions
+
+    def resume(self, place: TopicPartition, offset: int, last: LastRecord | None) -> None:
+        """Set the offset from which a partition is read."""
+        self.stored[place] = offset
+        self.progress[place] = Progress(offset, last)
+
+    @property
+    def is_due(self) -> bool:
+        return self.has_failed or self._buffer.size >= self._settings.buffer_bytes or self._clock() >= self._due_s
+
+    def add(self, records: Sequence[SinkRecord], last_records: Mapping[TopicPartition, LastRecord]) -> None:
+        """Buffer all of the records, or raise an error and buffer none."""
+        groups = by_origin(records)
+        for place, group in groups.items():
+            if place in self.progress and group[0].offset < self.progress[place].offset:
+                raise TableChanged(
+                    f"{place.topic}-{place.partition} went back to offset {group[0].offset}: the topic was created "
+                    "again or truncated. If this repeats, stop the connector and alter its offsets"
+                )
+        if has_retraction([record.headers for record in records]):
+            raise BadRecords({index: _RETRACTION for index, each in enumerate(records) if is_retraction(each.headers)})
+        rows = values_of(records)
+        with translated_errors(self._name):
+            if set(map(type, rows)) == {dict}:
+                self._buffer.add(self._fitter.fit(records, rows), self._table.current.schema())
+            else:
+                self._add_objects([replace(record, value=parsed(record.value)) for record in records])
+        for place, group in groups.items():
+            self.advance(place, group[-1].offset + 1, last_records.get(place))
+        self._settings.gauges["buffered_bytes"] = self._buffer.size
+
+    def _add_objects(self, records: Sequence[SinkRecord]) -> None:
+        """Buffer the records whose values are objects. Skip tombstones, and reject all other records."""
+        indexes = [index for index, record in enumerate(records) if record.value is not None]
+        if others := [index for index in indexes if not isinstance(records[index].value, dict)]:
+            raise BadRecords(dict.fromkeys(others, _NOT_AN_OBJECT))
+        if kept := [records[index] for index in indexes]:
+            try:
+                self._buffer.add(self._fitter.fit(kept, values_of(kept)), self._table.current.schema())
+            except BadRecords as bad:
+                raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
+        self._settings.counts["ignored_tombstones"] += len(records) - len(kept)
+
+    def advance(self, place: TopicPartition, offset: int, last: LastRecord | None) -> None:
+        """Note that each record before `offset` is buffered or skipped."""
+        if place not in self.progress or offset > self.progress[place].offset:
+            self.progress[place] = Progress(offset, last if last and last.offset + 1 == offset else None)
+            self._due_s = min(self._due_s, self._clock() + self._settings.commit_ms / 1000)
+
+    def commit(self) -> None:
+        """Write and commit the buffered records. After TargetUnavailable, the next call resumes the work."""
+        self.has_failed = True
+        with translated_errors(self._name):
+            self._finish_pending()
+            commit_id = uuid.uuid4().hex
+            after = {
+                place: Position(commit_id, offset, self._topic_ids.get(place.topic), last)
+                for place, (offset, last) in self.progress.items()
+                if offset != self.stored.get(place)
+            }
+            if after and self._table.loaded is not None:
+                self._table.refresh()  # This also renews the storage credentials that a REST catalog hands out.
+                self._pending = Commit(self.positions, after, self._buffer.write(self._table.current))
+                self._buffer = RowBuffer()
+                self._finish_pending()
+                self._expire_snapshots()
+        # Without a table, all records were skipped, and the consumer group's offsets are enough.
+        self.stored = {place: progress.offset for place, progress in self.progress.items()}
+        self._settings.gauges["buffered_bytes"] = 0
+        self._due_s = math.inf
+        self.has_failed = False
+
+    def _finish_pending(self) -> None:
+        if (commit := self._pending) is not None:
+            self._table.commit(commit)
+            self._pending = None
+            self.positions = self.positions | commit.after
+            self.stored |= {place: position.offset or 0 for place, position in commit.after.items()}
+            self._settings.counts["objects"] += len(commit.files)
+            self._settings.counts["object_bytes"] += sum(file.file_size_in_bytes for file in commit.files)
+
+    def _expire_snapshots(self) -> None:
+        retention_ms = self._settings.retention_ms
+        now_s = self._clock()
+        if retention_ms is not None and now_s >= self._expiry_due_s:
+            self._expiry_due_s = now_s + min(_EXPIRY_INTERVAL_S, retention_ms / 1000)
+            self._settings.counts["expired_snapshots"] += self._table.expire_snapshots(int(now_s * 1000) - retention_ms)
+
+    def mark_lost(self, offsets: Offsets) -> None:
+        """Store in the table that the topic has lost the records before these offsets."""
+        self.commit()
+        after = {}
+        for place, offset in offsets.items():
+            known = self.progress[place].last if place in self.progress else None
+            last = LastRecord(offset - 1, LOST, known.epoch) if known else LastRecord(offset - 1, LOST)
+            after[place] = Position(uuid.uuid4().hex, offset, self._topic_ids.get(place.topic), last)
+        self._store_positions(after)
+
+    def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+        """Store the offsets that a user has chosen. None resets one partition, or all."""
+        self.restart({})
+        chosen = dict.fromkeys(self.positions) if offsets is None else offsets
+        self._store_positions({place: Position(uuid.uuid4().hex, offset) for place, offset in chosen.items()})
+
+    def _store_positions(self, after: Positions) -> None:
+        if self._table.loaded is not None:
+            with translated_errors(self._name):
+                self._table.commit(Commit(self.positions, after))
+
+    def close(self) -> None:
+        self._table.catalog.close()

@@ -1,0 +1,192 @@
+"""The table gets each record once, whatever happens around a commit."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pytest
+
+from moldau.connect.batching import TargetUnavailable
+from moldau.connect.fingerprinting import LastRecord
+from moldau.connect.iceberg.table import TableChanged
+from moldau.connect.records import TopicPartition
+from moldau.core.base.errors import ConfigError
+from tests.support.apps.iceberg_lake import PLACE, TABLE, Lake, numbered, s3_properties
+from tests.support.apps.s3_memory import drain, records_of
+from tests.support.apps.s3_server import S3Server
+
+pytestmark = pytest.mark.slow
+
+
+def test_tasks_that_commit_at_the_same_time_keep_each_others_offsets(lake: Lake) -> None:
+    lake.serve_rest()
+    first = lake.sink()
+    second = lake.sink(partition=1)
+    lake.next_commit = lambda apply: (drain(second, numbered([10, 11], 1)), apply())
+    drain(first, numbered([0, 1]))
+    assert lake.numbers() == [0, 1, 10, 11]
+    other = TopicPartition("logs", 1)
+    assert lake.sink().open([PLACE, other]) == {PLACE: 2, other: 12}
+    assert lake.sink(name="another").open([PLACE]) == {}
+
+
+def test_a_frozen_task_cannot_commit_after_its_successor(lake: Lake) -> None:
+    frozen = lake.sink()
+    frozen.put(numbered([0, 1]))
+    drain(lake.sink(), numbered([0]))
+    with pytest.raises(TableChanged, match="another task has written logs-0"):
+        drain(frozen, numbered([2]))
+    frozen.close([PLACE])
+    assert lake.numbers() == [0]
+
+
+def test_a_task_that_freezes_after_checking_the_offsets_cannot_commit(lake: Lake) -> None:
+    lake.serve_rest()
+    frozen = lake.sink()
+    lake.next_commit = lambda apply: (drain(lake.sink(), numbered([0, 1])), apply())
+    with pytest.raises(TableChanged):
+        drain(frozen, numbered([0, 1]))
+    assert lake.numbers() == [0, 1]
+
+
+@pytest.mark.parametrize("applied", ["at once", "never", "during the retry"])
+def test_a_commit_of_unknown_outcome_is_stored_once(lake: Lake, applied: str) -> None:
+    def time_out(apply: Callable[[], Any]) -> None:
+        if applied == "at once":
+            apply()
+            compact_and_expire(lake)
+        if applied == "during the retry":
+            lake.next_commit = lambda retry: (apply(), retry())
+        raise TimeoutError
+
+    lake.serve_rest()
+    sink = lake.sink()
+    lake.next_commit = time_out
+    with pytest.raises(TargetUnavailable):
+        drain(sink, numbered([0, 1]))
+    drain(sink, numbered([2]))
+    assert lake.numbers() == [0, 1, 2]
+
+
+def compact_and_expire(lake: Lake) -> None:
+    lake.table.overwrite(lake.table.scan().to_arrow())
+    lake.table.maintenance.expire_snapshots().older_than(datetime(3000, 1, 1, tzinfo=UTC)).commit()
+    assert [snapshot.summary["moldau.connector"] for snapshot in lake.table.snapshots()] == [None]
+
+
+def test_offsets_survive_compaction_and_expiry_by_another_tool(lake: Lake) -> None:
+    sink = lake.sink()
+    drain(sink, numbered([0]))
+    sink.put(numbered([1]))
+    compact_and_expire(lake)
+    assert lake.sink().open([PLACE]) == {PLACE: 1}
+    drain(sink, numbered([2]))
+    assert lake.numbers() == [0, 1, 2]
+
+
+def test_the_sink_expires_only_its_own_untagged_snapshots(lake: Lake, tmp_path: Path) -> None:
+    merging = {"iceberg.tables.auto-create-props.commit.manifest.min-count-to-merge": "2"}
+    sink = lake.sink({"moldau.snapshot.retention.ms": "3600000", **merging})
+    lake.now_s = time.time()
+    drain(sink, numbered([0]))
+    lake.table.manage_snapshots().create_tag(lake.table.current_snapshot().snapshot_id, "audit").commit()
+    drain(lake.sink(name="another"), numbered([9]))
+    drain(sink, numbered([1]))
+    old = lake.table.current_snapshot()
+    files = [old.manifest_list, *(manifest.manifest_path for manifest in old.manifests(lake.table.io))]
+    lake.now_s += 7200
+    drain(sink, numbered([2]))
+    assert [len(lake.table.scan(snapshot_id=each.snapshot_id).to_arrow()) for each in lake.table.snapshots()] == [
+        1,
+        2,
+        4,
+    ]
+    assert not any(lake.table.io.new_input(path).exists() for path in files)
+
+
+def test_offsets_are_released_only_after_the_interval(lake: Lake) -> None:
+    sink = lake.sink()
+    sink.put(numbered([0]))
+    lake.now_s = 299
+    assert not sink.tick()
+    assert sink.flush({PLACE: 5}) == {}  # A transform has dropped four records.
+    lake.now_s = 300
+    assert sink.tick()
+    assert sink.flush({PLACE: 5}) == lake.sink().open([PLACE]) == {PLACE: 5}
+    lake.now_s = 1000
+    assert not sink.tick()
+
+
+def test_memory_stays_within_the_buffer_size(lake: Lake) -> None:
+    sink = lake.sink({"buffer.max.bytes": "4000000"})
+    before = pa.total_allocated_bytes()
+    for start in range(0, 2000, 10):
+        sink.put(records_of([{"n": number, "text": "x" * 10_000} for number in range(start, start + 10)], start))
+        assert pa.total_allocated_bytes() - before < 10_000_000
+        sink.tick()
+    sink.close([PLACE])
+    assert lake.numbers() == list(range(2000))
+
+
+def test_offsets_can_be_changed_and_reset(lake: Lake) -> None:
+    frozen = lake.sink()
+    drain(lake.sink(), numbered([0]))
+    lake.sink().change_offsets({PLACE: 7})
+    assert lake.sink().open([PLACE]) == {PLACE: 7}
+    lake.sink().change_offsets(None)
+    assert lake.sink().open([PLACE]) == {}
+    with pytest.raises(TableChanged):
+        drain(frozen, numbered([0]))
+
+
+def test_a_recreated_topic_is_read_from_its_beginning(lake: Lake) -> None:
+    sink = lake.sink()
+    drain(sink, numbered([0, 1]))
+    with pytest.raises(TableChanged, match="went back"):
+        sink.put(numbered([0]))
+    sink.topic_ids = {"logs": "second"}
+    assert sink.open([PLACE]) == {PLACE: 0}
+    drain(sink, numbered([0]))
+    assert sink.open([PLACE]) == {PLACE: 1}
+
+
+def test_a_dropped_table_fails_the_task(lake: Lake) -> None:
+    sink = lake.sink()
+    sink.put(numbered([0]))
+    lake.catalog.drop_table(TABLE)
+    with pytest.raises(TableChanged, match="was dropped"):
+        drain(sink, numbered([1]))
+
+
+def test_the_stored_format_of_offsets_opens(lake: Lake) -> None:
+    stored = '{"logs":{"0":{"commit":"5e1f","offset":3,"topic_id":"first","last":[2,"9a",4]},"1":{"commit":"77"}}}'
+    lake.sink().put(numbered([0]))
+    lake.table.transaction().set_properties({"moldau.offsets.lake": stored}).commit_transaction()
+    sink = lake.sink()
+    assert sink.open([PLACE, TopicPartition("logs", 1)]) == {PLACE: 3}
+    assert sink.stored_records() == {PLACE: LastRecord(2, "9a", 4)}
+    lake.table.transaction().set_properties({"moldau.offsets.lake": stored[:-1]}).commit_transaction()
+    with pytest.raises(ConfigError, match="is damaged"):
+        lake.sink()
+
+
+@pytest.mark.external
+def test_an_outage_of_s3_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    with (
+        S3Server(tmp_path / "s3") as store,
+        Lake(tmp_path, {"warehouse": "s3://lake/tables", **s3_properties(store.url)}) as lake,
+    ):
+        sink = lake.sink()
+        drain(sink, numbered([0]))
+        store.kill()
+        with pytest.raises(TargetUnavailable):
+            drain(sink, numbered([1]))
+        store.start()
+        assert sink.tick()
+        assert lake.numbers() == [0, 1]
