@@ -31,6 +31,7 @@ from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
 from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Ceiling, Figure, Rounds, table, write_results
+from bench.lake_sinks import LogsToLake
 from bench.live.rows import live_rows
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
@@ -161,6 +162,8 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *capture_rows(),
         ChangesToSql(),
         DebeziumToSql(),
+        LogsToLake("parquet"),
+        LogsToLake("iceberg"),
         *verify_rows(),
         *tenant_rows(),
         *audit_rows(),
