@@ -82,15 +82,19 @@ class UrlSink(WebSink):
         elif self.user:
             login["Authorization"] = basic_authorization(self.user, secret_text(self.password))
         path, _, query = self.target.partition("?")
-        endpoint = Endpoint(
+        secrets = [secret_text(self.password), path, *(pair.partition("=")[2] for pair in query.split("&"))]
+        return self._endpoint(login | self.headers(), secrets), Limits(self.batch_size, self.batch_bytes)
+
+    def _endpoint(self, headers: dict[str, str], secrets: Sequence[str]) -> Endpoint:
+        """Create the client, which sends `headers` with each request and hides `secrets` in its messages."""
+        return Endpoint(
             [self.server],
-            login | self.headers(),
+            headers,
             self.tls_context,
             compresses=self.compression == "gzip",
             timeouts_ms=(self.connect_ms, self.request_ms),
-            secrets=[secret_text(self.password), path, *(pair.partition("=")[2] for pair in query.split("&"))],
+            secrets=secrets,
         )
-        return endpoint, Limits(self.batch_size, self.batch_bytes)
 
     def leaves_out(self, record: SinkRecord) -> bool:
         """Return whether the record is a tombstone to ignore. Raise Invalid if tombstones are not allowed."""

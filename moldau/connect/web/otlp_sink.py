@@ -1,4 +1,4 @@
-"""The `OtlpSink` connector, which exports records as OpenTelemetry logs over HTTP.
+"""The `OtlpSink` connector, which exports records as OpenTelemetry logs over HTTP or gRPC.
 
 As the OTLP specification requires, only 429, 502, 503 and 504 are retried. A partial success says how many records the
 receiver rejected, but not which. Such a request is never sent again, because the receiver has stored the other records.
@@ -7,11 +7,14 @@ receiver rejected, but not which. Such a request is never sent again, because th
 from __future__ import annotations
 
 from collections.abc import Sequence
+from importlib.util import find_spec
 
+from moldau.connect.otlp_fields import GRPC_EXPORT_METHOD
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.web.base import Item, is_web_page
+from moldau.connect.web.endpoint import Endpoint
 from moldau.connect.web.http_sink import UrlSink
 from moldau.connect.web.otlp_logs import Group, JsonLogs, LogEncoding, ProtobufLogs
 from moldau.core.base.extras import install_command
@@ -23,13 +26,13 @@ _REJECTED = "rejected_log_records"
 class OtlpSink(UrlSink):
     """Exports records as OpenTelemetry logs, at least once."""
 
-    url = Setting("otlp.endpoint", str, doc="The receiver's URL. The default path is /v1/logs.")
+    url = Setting("otlp.endpoint", str, doc="The receiver's URL. With HTTP, the default path is /v1/logs.")
     wire_format = Setting(
         "otlp.protocol",
         str,
         "http/protobuf",
-        allowed=["http/protobuf", "http/json"],
-        doc="The encoding. Protobuf needs the extra `otel`.",
+        allowed=["http/protobuf", "http/json", "grpc"],
+        doc="The transport and encoding. Protobuf and gRPC need the extra `otel`.",
     )
     resource = Setting(
         "otlp.resource.attributes",
@@ -42,7 +45,10 @@ class OtlpSink(UrlSink):
 
     def check(self) -> None:
         self.use_url(self.url, "otlp.endpoint")
-        if self.target.partition("?")[0] == "/":
+        if self.wire_format == "grpc":
+            self._check_grpc()
+            self.target = GRPC_EXPORT_METHOD
+        elif self.target.partition("?")[0] == "/":
             self.target = f"/v1/logs{self.target[1:]}"
         pairs = [entry.partition("=") for entry in self.resource]
         if not all(name and equals for name, equals, _ in pairs):
@@ -53,6 +59,30 @@ class OtlpSink(UrlSink):
         except ImportError:
             why = f"use http/json, or install the extra `otel`: {install_command('otel')}"
             raise BadSettings({"otlp.protocol": why}) from None
+
+    def _check_grpc(self) -> None:
+        """Raise BadSettings if grpcio is missing, or cannot apply one of the settings."""
+        problems = {}
+        if find_spec("grpc") is None:
+            problems["otlp.protocol"] = f"gRPC needs the extra `otel`: {install_command('otel')}"
+        if self.target != "/":
+            problems["otlp.endpoint"] = "with gRPC, the URL has no path, as in http://localhost:4317"
+        is_changed = {
+            "ssl.endpoint.identification.algorithm": not self.identification,
+            "ssl.protocol": self.protocol == "TLSv1.2",
+            "ssl.enabled.protocols": len(set(self.protocols)) == 1,
+        }
+        for name in filter(is_changed.get, is_changed):
+            problems[name] = "gRPC supports only the default; remove it, or use otlp.protocol=http/protobuf"
+        if problems:
+            raise BadSettings(problems)
+
+    def _endpoint(self, headers: dict[str, str], secrets: Sequence[str]) -> Endpoint:
+        if self.wire_format != "grpc":
+            return super()._endpoint(headers, secrets)
+        from moldau.connect.web.grpc_endpoint import GrpcEndpoint
+
+        return GrpcEndpoint(self, headers, secrets)
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         if self.counts[_REJECTED] and not self.skips_bad_records:

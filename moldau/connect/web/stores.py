@@ -43,31 +43,56 @@ def load_key(context: ssl.SSLContext, path: str, password: str, key_password: st
     if _PEM in content:
         context.load_cert_chain(path, password=key_password or password)
         return
-    store = _jks(content, key_password or password) if content.startswith(_JKS) else _pkcs12(content, password)
-    if store.key is None:
-        raise ValueError("the file has no private key")
-    _require_cryptography()
+    plain_key, chain = key_and_chain(path, password, key_password)
     from cryptography.hazmat.primitives import serialization
 
     # Python's ssl module can load a key only from a file. Encrypt that temporary file with a random password that stays
     # in memory.
     file_password = secrets.token_hex().encode()
-    key = serialization.load_der_private_key(store.key, None).private_bytes(
+    key = serialization.load_pem_private_key(plain_key, None).private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
         serialization.BestAvailableEncryption(file_password),
     )
     with tempfile.NamedTemporaryFile() as file:
-        file.write(key + "".join(map(ssl.DER_cert_to_PEM_cert, store.certificates)).encode())
+        file.write(key + chain)
         file.flush()
         context.load_cert_chain(file.name, password=file_password)
+
+
+def key_and_chain(path: str, password: str, key_password: str) -> tuple[bytes, bytes]:
+    """Return a key store's unencrypted key and its certificate chain as PEM, or raise OSError or ValueError."""
+    chain = content = Path(path).read_bytes()
+    if _PEM in content and b"ENCRYPTED" not in content:
+        return content, chain
+    _require_cryptography()
+    from cryptography.hazmat.primitives import serialization
+
+    if _PEM in content:
+        key = serialization.load_pem_private_key(content, (key_password or password).encode())
+    else:
+        store = _jks(content, key_password or password) if content.startswith(_JKS) else _pkcs12(content, password)
+        if store.key is None:
+            raise ValueError("the file has no private key")
+        key = serialization.load_der_private_key(store.key, None)
+        chain = "".join(map(ssl.DER_cert_to_PEM_cert, store.certificates)).encode()
+    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return pem, chain
+
+
+def system_certificates() -> bytes | None:
+    """Return the system's file of trusted CAs, or None if it has none."""
+    path = ssl.get_default_verify_paths().cafile
+    return Path(path).read_bytes() if path else None
 
 
 def _require_cryptography() -> None:
     try:
         import cryptography  # noqa: F401
     except ImportError:
-        raise ValueError(f"use a PEM file, or install the extra `security`: {install_command('security')}") from None
+        raise ValueError(
+            f"use a PEM file without a password, or install the extra `security`: {install_command('security')}"
+        ) from None
 
 
 def _pkcs12(content: bytes, password: str) -> _Store:

@@ -130,7 +130,7 @@ def test_a_call_without_a_message_times_out() -> None:
 def test_the_wrong_protocol_is_named(caplog: pytest.LogCaptureFixture) -> None:
     with listening(OtlpSource, "grpc") as listener:
         response = listener.post(b"{}", path="/v1/logs")
-    assert (response.status, b"this port expects gRPC" in response.body) == (400, True)
+    assert (response.status, b"this port expects gRPC" in response.body) == (426, True)
     with listening(OtlpSource, "http") as listener, exporting(listener.port) as export:
         assert failure_of(export, request_of("x")).startswith("UNAVAILABLE")
     assert "expects HTTP/1.1, not gRPC" in caplog.text
