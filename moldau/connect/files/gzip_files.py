@@ -15,6 +15,7 @@ from moldau.connect.files.birth_times import birth_time_us
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, open_file
 
 GZIP = ".gz"
+INCOMPLETE = "not a complete gzip file"
 LENGTH_MODULUS = 1 << 32
 
 _WINDOW = 31  # the `wbits` value that selects the gzip format in zlib
@@ -166,4 +167,4 @@ def _decompress(decoder: zlib._Decompress, data: bytes, path: str, most: int) ->
 
 def _broken(path: str) -> OSError:
     """Return the error for a damaged or incomplete gzip file."""
-    return OSError(errno.EIO, "not a complete gzip file", path)
+    return OSError(errno.EIO, INCOMPLETE, path)

@@ -111,6 +111,14 @@ class LineBlock(NamedTuple):
         except UnicodeDecodeError:
             return False
 
+    def first_invalid_byte(self) -> int | None:
+        """Return the file offset of the first byte that is not valid in the block's encoding, or None."""
+        try:
+            self.data.decode(self.encoding)
+        except UnicodeDecodeError as error:
+            return self.start + error.start
+        return None
+
     def pieces(self, most: int) -> Iterator[tuple[LineBlock, list[bytes]]]:
         """Split a UTF-8 block into pieces, and yield each with its undecoded lines.
 

@@ -51,7 +51,8 @@ class FileSettings(ParserSettings):
         "encoding",
         str,
         "UTF-8",
-        doc="The encoding of files without a byte order mark. Invalid bytes are escaped, as in `\\xe4`.",
+        doc="The encoding of files without a byte order mark. Invalid bytes are escaped, as in `\\xe4`, with a "
+        "warning (counter `encoding_errors`).",
     )
     has_log_fields = Setting(
         "parser.log.fields", bool, True, doc="With false, a value has only the fields of its CSV row or JSON object."

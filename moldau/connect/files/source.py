@@ -25,6 +25,7 @@ from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.following.follow_context import FORGET_MS, FollowOptions, Notices
 from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.generations import ReadHistory
+from moldau.connect.files.gzip_files import INCOMPLETE
 from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
 from moldau.connect.files.offsets import printable
 from moldau.connect.files.positions import LineBlock
@@ -79,6 +80,14 @@ _LONG_RECORD = (
     "record. Check the multiline settings or the CSV quotes, or raise line.max.bytes. "
     "Further cases are counted in long_records."
 )
+_INVALID_BYTES = (
+    "%s: %s is not valid %s at byte %d, so invalid bytes are escaped, as in \\xfc. Set `encoding` to the file's "
+    "encoding, such as windows-1252. Further cases are counted in encoding_errors."
+)
+_LEFT_OUT_ADVICE = {
+    "binary": "; if it is UTF-16 without a byte order mark, set `encoding` to UTF-16LE or UTF-16BE",
+    "compressed": "; to import a .gz file, name it in `file` of a connector that does not follow its log",
+}
 _MISSING_ADVICE = "correct `file`, or end it with * if the file is optional. Restart the task to read a new directory"
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
@@ -298,6 +307,8 @@ class FileSource(FileSettings, SourceConnector):
                     self._headers.of(block)
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
         wanted = [block for block in blocks if not block.is_skipped]
+        if self.container_format is None:  # A container runtime may split a line within a character.
+            self._check_encoding(wanted)
         if self._joiner is None:
             self._queue_lines(wanted, now_ms)
         else:
@@ -326,6 +337,13 @@ class FileSource(FileSettings, SourceConnector):
             if self._headers is not None:
                 self._headers.forget(key, generation)
         return bool(blocks)
+
+    def _check_encoding(self, blocks: list[LineBlock]) -> None:
+        """Count the blocks that have invalid bytes, and warn of their files."""
+        for block in blocks:
+            if (offset := block.first_invalid_byte()) is not None:
+                self.counts["encoding_errors"] += 1
+                self._warn_once(_INVALID_BYTES, block.key, block.encoding.upper(), offset)
 
     def _pace(self, follower: FileFollower, cost_s: float) -> None:
         """Schedule the next scan according to `cost_s`, the CPU time of the last read.
@@ -419,7 +437,9 @@ class FileSource(FileSettings, SourceConnector):
             self._left_out.add(path)
             self.began_without_input |= self._left_out.issuperset(self._paths())
             if self._is_excluded is None or not self._is_excluded(path):
-                logger.warning("%s: %s is not read: %s", self.name, printable(path), notices.left_out[path])
+                reason = notices.left_out[path]
+                advice = _LEFT_OUT_ADVICE.get(reason, "")
+                logger.warning("%s: %s is not read: %s%s", self.name, printable(path), reason, advice)
 
     @property
     def unreadable_inputs(self) -> list[str]:
@@ -431,7 +451,9 @@ class FileSource(FileSettings, SourceConnector):
         if not any(os.path.isfile(place) if place in self._named else os.path.exists(place) for place in places):
             problems.append(f"{', '.join(places)} was not found; {_MISSING_ADVICE}")
         for path, reason in self.left_out.items():
-            if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
+            if reason == INCOMPLETE and path in self._named:
+                problems.append(f"{printable(path)} is not read: {reason}; copy it again")
+            elif reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
                 try:  # Try the file again, because the follower's error may be out of date.
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
                 except OSError as error:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from moldau.connect.listeners.python_logging import PICKLE, PickleReceived
 from moldau.worker.liveness.tcp import keep_alive
 
 T = TypeVar("T")
@@ -72,6 +73,7 @@ class Connection:
         self.only_reads = False  # whether the protocol has no responses
         self.was_cut = False  # whether the listener stopped while the sender was still sending
         self._socket = accepted
+        self._is_new = True
         self._budget = budget
         self._timeout_s = self._patience_s = timeout_s
         self._end_s: float | None = None
@@ -100,7 +102,7 @@ class Connection:
                 self.was_cut = True
                 return b""
             try:
-                return self._socket.recv(_READ_BYTES)
+                return self._receive()
             except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
                 writes = isinstance(error, ssl.SSLWantWriteError)
             self.is_reading = True
@@ -146,6 +148,14 @@ class Connection:
             with suppress(OSError, ValueError):
                 self._socket.unwrap()  # sends close_notify, and does not wait for the response
         self._socket.close()
+
+    def _receive(self) -> bytes:
+        """Read from the socket. Raise PickleReceived if the connection begins with a pickled log record."""
+        data = self._socket.recv(_READ_BYTES)
+        if self._is_new and PICKLE.match(data):
+            raise PickleReceived
+        self._is_new = False
+        return data
 
     async def _retried(self, call: Callable[[], T], *, writes: bool) -> T:
         """Repeat a non-blocking socket call until it succeeds, waiting for the socket between attempts."""

@@ -1,7 +1,7 @@
 """Implements `HttpSource`, which receives JSON, lines of text and Fluent Bit's MessagePack over HTTP.
 
 The `Content-Type` selects the format. If the type is missing or generic, the beginning of the body decides between JSON
-and lines.
+and lines. The form that Python's `HTTPHandler` posts is read as one log record.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -21,13 +22,20 @@ from moldau.connect.listeners.http_base import HttpListenerSource
 from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
 from moldau.connect.listeners.limits import Malformed, ValueBudget
 from moldau.connect.listeners.message_pack import Reader
+from moldau.connect.listeners.python_logging import form_event
 from moldau.connect.listeners.source import listeners_setting
 from moldau.connect.parsing.json_repair import is_json, repaired
+from moldau.connect.parsing.parsed_line import ParsedLine
 
 _JSON = "application/json"
+_FORM = "application/x-www-form-urlencoded"
+_UNFORMATTED = (
+    "the arguments of its message are kept in the field `args`; put Python's HTTPHandler behind a QueueHandler, "
+    "which formats the message"
+)
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
 # These media types say nothing about the format. curl sends the second one by default.
-_UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")
+_UNDECLARED = ("", _FORM, "application/octet-stream")
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _OTHER_CHARSET = re.compile(r"utf-16(?:le|be)?|iso-8859-1?[0-9]|windows-125[0-8]")
 _ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')
@@ -62,11 +70,19 @@ class _Events(BodyFormat):
             events = FluentEvents(self.values)
             entries = events.of_entries(Reader(body, self.values.most_bytes), own)
             return (events.item(event, now_ms) for event in entries)
+        if request.media_type == _FORM and (posted := form_event(body)) is not None:
+            return self._python_item(posted, own, now_ms)
         if "json" in request.media_type or (request.media_type in _UNDECLARED and _looks_like_json(body)):
             records = _json_records(body.strip(), ValueBudget(self.request_bytes), request.media_type)
             return (self.values.of_json(record, own, now_ms) for record in records)
         lines = (text for line in io.BytesIO(body) if (text := line.rstrip(b"\r\n").decode(errors="backslashreplace")))
         return (self.values.of_line(line, own, now_ms) for line in lines)
+
+    def _python_item(self, event: ParsedLine, own: dict[str, Any], now_ms: int) -> Iterator[bytes | None]:
+        """Yield the record value of a log record from Python's `HTTPHandler`."""
+        if "args" in event.fields:
+            self.values.note_irregular(own, _UNFORMATTED)
+        yield self.values.of_event(event, own, now_ms)
 
 
 class HttpSource(HttpListenerSource):

@@ -152,7 +152,8 @@ class HttpProtocol:
         elif "origin" in headers:  # Reject browsers. Otherwise any web page could write to a listener on localhost.
             raise Rejected(403, "a request from a browser needs a token")
         if method not in (b"POST", b"PUT"):
-            raise Rejected(405, "send records with POST", [("allow", "POST, PUT")])
+            why = "send records with POST; Python's HTTPHandler needs method='POST'"
+            raise Rejected(405, why, [("allow", "POST, PUT")])
         self.format.check_request(request)
         if headers.get("content-encoding", "").lower() not in ("", "identity", *_GZIP):
             raise Rejected(415, "Content-Encoding must be gzip or deflate", [("accept-encoding", "gzip, deflate")])

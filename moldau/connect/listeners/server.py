@@ -27,6 +27,7 @@ from moldau.connect.listeners.connection import Connection, ReceiveBudget
 from moldau.connect.listeners.datagrams import DatagramReader
 from moldau.connect.listeners.endpoints import Endpoint, bind
 from moldau.connect.listeners.event_counters import EventCounters
+from moldau.connect.listeners.python_logging import PICKLE_ADVICE, PickleReceived
 from moldau.connect.listeners.queue import Entry, ReceiveQueue
 from moldau.core.base.errors import ConfigError
 from moldau.worker.certificate import ReloadingCertificate
@@ -332,6 +333,8 @@ class Server(TaskResource):
             await serve(self, connection)
         except TimeoutError as error:
             self.report("timed_out_connections", f"{connection.sender} is disconnected: {error}")
+        except PickleReceived:
+            self.report("rejected_requests", f"{connection.sender} is disconnected: {PICKLE_ADVICE}")
         except ssl.SSLEOFError:
             pass  # This is not an error. Health checks often connect and then close without a handshake.
         except (ssl.SSLError, ConfigError) as error:

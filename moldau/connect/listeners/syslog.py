@@ -6,9 +6,11 @@ The queue holds the raw messages, and the task parses them. Syslog has no acknow
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import filterfalse
 from typing import Any
 
 from moldau.connect.listeners.connection import Connection
+from moldau.connect.listeners.python_logging import PICKLE, PICKLE_ADVICE
 from moldau.connect.listeners.queue import Taken
 from moldau.connect.listeners.server import Handlers, Server
 from moldau.connect.listeners.source import ListenerSource, listeners_setting
@@ -68,9 +70,12 @@ class SyslogSource(ListenerSource):
             self._report_truncated(server, framer)
 
     def _unpack(self, server: Server, datagrams: list[bytes]) -> list[bytes]:
-        """Convert UDP datagrams to syslog messages, and report truncated messages."""
+        """Convert UDP datagrams to syslog messages, and report truncated messages and pickles."""
+        texts = list(filterfalse(PICKLE.match, datagrams))
+        if pickles := len(datagrams) - len(texts):
+            server.report("rejected_requests", f"a datagram is rejected: {PICKLE_ADVICE}", pickles)
         framer = SyslogFramer(self.message_bytes)
-        messages = framer.datagrams(datagrams)
+        messages = framer.datagrams(texts)
         self._report_truncated(server, framer)
         return messages
 

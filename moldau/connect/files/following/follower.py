@@ -26,7 +26,7 @@ from moldau.connect.files.following.line_reader import LineReader
 from moldau.connect.files.following.scanner import FileScanner
 from moldau.connect.files.following.trackers import TrackedFile, TrackedFiles
 from moldau.connect.files.generations import FileGenerations, ReadHistory
-from moldau.connect.files.gzip_files import GzipFiles
+from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.rotations.losses import Losses
 from moldau.connect.files.rotations.search_schedule import SearchSchedule
@@ -207,6 +207,8 @@ class FileFollower:
 
     def _is_last_line_due(self, tracker: TrackedFile) -> bool:
         """Return whether a file's last line should be read now, although it has no line end."""
+        if tracker.key.endswith(GZIP):  # An imported gzip file is complete.
+            return True
         options, now_ms = self._context.options, self._context.clock.now_ms
         wait_ms, idle_ms = options.last_line_wait_ms, now_ms - tracker.active_ms
         if options.once:

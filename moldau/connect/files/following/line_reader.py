@@ -9,6 +9,7 @@ remains of a partly returned line is its newline, the newline is skipped. It doe
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Callable
 
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, OsLogFiles, why_not_text
@@ -68,7 +69,7 @@ class LineReader:
         """
         tracker.generation, tracker.position = generation, self._context.generations.positions[generation]
         self._losses.note_found(tracker.key, generation)
-        tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), tracker.position.end
+        tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 3, 0)), tracker.position.end
         feed = "\n".encode(tracker.encoding)
         tracker.line_ended = self._files.pread(handle, len(feed), max(0, tracker.offset - len(feed))) == feed
 
@@ -278,7 +279,8 @@ class LineReader:
         block, options = self._unterminated(tracker, handle), self._context.options
         if block is None or (options.once and self._files.fstat(handle).size != tracker.limit):
             return None
-        if options.once and not options.last_line_wait_ms and tracker.age_ms(self._context.clock.now_ms) < IDLE_MS:
+        may_grow = not tracker.key.endswith(GZIP) and tracker.age_ms(self._context.clock.now_ms) < IDLE_MS
+        if options.once and not options.last_line_wait_ms and may_grow:
             self._context.notices.split_lines[tracker.path] = False
         return self._advance(tracker, handle, block)
 
@@ -320,5 +322,7 @@ class LineReader:
         return block
 
     def _encoding_of(self, head: bytes) -> str:
-        """Return a file's encoding. A UTF-16 byte order mark takes precedence over the configured encoding."""
+        """Return a file's encoding. A byte order mark takes precedence over the configured encoding."""
+        if head.startswith(codecs.BOM_UTF8):
+            return "utf-8"
         return next((name for mark, name in UTF_16.items() if head.startswith(mark)), self._context.options.encoding)

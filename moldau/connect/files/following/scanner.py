@@ -162,6 +162,8 @@ class FileScanner:
         is_unverified = stat != tracker.stat and tracker.id not in context.trackers.handles
         if is_unverified and context.generations.birth_of(place or tracker.path) not in (None, tracker.birth_us):
             stat = None  # a newer file has reused the inode
+        elif stat != tracker.stat and place is not None and place.endswith(GZIP):
+            stat = None  # A changed gzip file must be opened again, and is then recognized by its content.
         if stat is None or (moved and tracker.position is None and tracker.id not in context.trackers.handles):
             # Stop tracking the file: it is gone, or a different file may have reused its inode.
             if stat is None and tracker.stat.size > tracker.offset and tracker.position is None:

@@ -76,7 +76,7 @@ class GenerationLocator:
         self.paths[name] = path
         if is_open and not self._drop_original(name, path, size):
             return
-        if not path.endswith(GZIP) or size > self._log.positions[name].end:
+        if not path.endswith(GZIP) or path == self._log.key or size > self._log.positions[name].end:
             context.track(path, stat.id, self._log.key, name)
         else:
             context.finished_gzips[name] = stat

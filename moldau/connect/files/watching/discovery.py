@@ -8,8 +8,15 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, is_folder
-from moldau.connect.files.rotations.rotation_names import is_temporary_copy, original_path
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, is_folder, open_file
+from moldau.connect.files.gzip_files import GZIP, INCOMPLETE, GzipFiles
+from moldau.connect.files.rotations.rotation_names import (
+    is_dated,
+    is_temporary_copy,
+    original_path,
+    uncompressed,
+    without_numbers,
+)
 from moldau.connect.files.watching.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
@@ -51,6 +58,9 @@ class FileFinder:
         self.matched: dict[str, FileStat] = {}
         self._is_excluded = self.selection.is_excluded or (lambda _path: False)
         self._is_first = True
+        self._imports = set(filter(self._is_import, self.selection.named))
+        # The stat and uncompressed size of each imported gzip file. The size is None if the file is incomplete.
+        self._sizes: dict[str, tuple[FileStat, int | None]] = {}
 
     def scan(self, changes: Changes | None) -> tuple[dict[FileId, str], set[str]]:
         """Update `matched` from the file system. If `changes` is given, check only the changed paths.
@@ -132,9 +142,7 @@ class FileFinder:
         try:
             self.files.stat(path)
         except OSError:
-            in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self.selection.folders))
-            is_match = any(matches_path(pattern, path) for pattern in self.selection.patterns)
-            return path in self.selection.named or in_folder or is_match
+            return self._selects(path)
         return False
 
     def forget_gone(self) -> None:
@@ -145,6 +153,42 @@ class FileFinder:
                 self.files.stat(path)
             except OSError:
                 del self.left_out[path]
+
+    def _selects(self, path: str) -> bool:
+        """Return whether a path is named, is in a selected folder, or matches a pattern."""
+        in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self.selection.folders))
+        is_match = any(matches_path(pattern, path) for pattern in self.selection.patterns)
+        return path in self.selection.named or in_folder or is_match
+
+    def _is_import(self, path: str) -> bool:
+        """Return whether a named path is a gzip file to read as a log of its own.
+
+        A compressed form of another selected log is not imported, because its lines would be read twice.
+        """
+        if not path.endswith(GZIP):
+            return False
+        logs = [uncompressed(path), original_path(uncompressed(path))]
+        if is_dated(path):
+            logs += without_numbers(path)
+        return not any(map(self._selects, logs))
+
+    def _imported(self, path: str, stat: FileStat) -> Iterator[tuple[str, FileStat]]:
+        """Yield a complete gzip file with its uncompressed size. It is decompressed again only after a change."""
+        measured, size = self._sizes.get(path, (None, None))
+        if measured != stat:
+            contents = GzipFiles(self.files)
+            try:
+                with open_file(contents, path) as handle:
+                    size = contents.fstat(handle).size
+            except OSError as error:
+                self.left_out[path] = error.strerror or "unreadable"
+                if error.strerror == INCOMPLETE:
+                    self._sizes[path] = stat, None
+                return
+            self._sizes[path] = stat, size
+            self.left_out.pop(path, None)
+        if size is not None:
+            yield path, stat._replace(size=size)
 
     def _walk(self, folder: str, depth: int) -> Iterator[str]:
         """Yield the regular files below a folder, recursively. Record in `left_out` what cannot be searched."""
@@ -173,7 +217,7 @@ class FileFinder:
                 self.left_out[path] = "it is a link to a folder; add the link's path to `file` to read it"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
-        """Yield (path, stat) if the path is an uncompressed regular file.
+        """Yield (path, stat) if the path is a regular file that is uncompressed, or a gzip file to import.
 
         Otherwise note the reason in `left_out`. An excluded path is never noted. A missing file is noted only in the
         first scan.
@@ -188,6 +232,8 @@ class FileFinder:
             return
         if stat.kind != "file":
             self.left_out[path] = "not a regular file"
+        elif path in self._imports:
+            yield from self._imported(path, stat)
         elif path.endswith(COMPRESSED_NAMES):
             self.left_out[path] = _COMPRESSED  # read only if it turns out to be a rotated file of a followed log
         else:
