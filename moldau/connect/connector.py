@@ -228,6 +228,14 @@ class SourceConnector(Connector, ABC):
         return [self.wait_reason] if self.wait_reason else ()
 
     @property
+    def metadata_problem(self) -> str:
+        """Why the source sends records without their metadata, or an empty string. It makes the connector degraded.
+
+        For internal use.
+        """
+        return ""
+
+    @property
     def stop_scope(self) -> str:
         """The name of the system that the source reads. A `StoredStop` applies only until this name changes.
 

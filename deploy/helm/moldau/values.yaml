@@ -160,6 +160,11 @@ logs:
   # Further settings of the file source, such as parser, multiline.rules, read.from and transforms.
   config: {}
   exclude: []      # such as /var/log/pods/kube-system_*
+  # Adds each pod's labels and owner to its lines. The collector gets a token that may list and watch all pods.
+  metadata:
+    enabled: false
+    annotations: []          # names or globs of the annotations to add
+    serviceAccountName: ""   # an existing account with these rights; by default the chart creates one
   path: /var/log/pods
   # Where links in `path` lead, such as /var/lib/docker/containers. They are mounted read-only.
   extraHostPaths: []

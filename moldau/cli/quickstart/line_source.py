@@ -79,6 +79,9 @@ class QuickstartSource(FileSource):
             for line, start, end in piece.lines()
         ]
 
+    def _check_encoding(self, blocks: list[LineBlock]) -> None:
+        """Skip the check, because the records keep invalid bytes unchanged."""
+
     def _warn_of_files(self, notices: Notices) -> None:
         """Suppress the warnings about skipped files.
 

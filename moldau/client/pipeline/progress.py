@@ -84,8 +84,9 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
     hold_ms = max((task.hold_ms for task in activity.tasks), default=0)
     wrong = "its copy differs from the source" if any(task.has_differences for task in activity.tasks) else ""
     empty = "it has found no input yet; check its paths" if any(task.lacks_input for task in activity.tasks) else ""
+    bare = "the metadata for its records is unavailable" if any(task.lacks_metadata for task in activity.tasks) else ""
     rejections = {(REJECTS, ""): activity.skipped}
-    return PartProgress(tuple(inputs), rejections, unreadable or wrong, unmeasured=empty, hold_ms=hold_ms)
+    return PartProgress(tuple(inputs), rejections, unreadable or wrong or bare, unmeasured=empty, hold_ms=hold_ms)
 
 
 def parked_events(count: int, command: str) -> str:

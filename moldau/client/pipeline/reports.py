@@ -41,6 +41,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
         has_differences: A sink knows that its target differs from its source.
         lacks_input: A source has not found any input yet.
         wait: The TaskWait that says what the task waits for, if anything.
+        lacks_metadata: A source cannot get the metadata that it adds to its records.
     """
 
     stalled_since_ms: int | None = None
@@ -49,6 +50,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     has_differences: bool = False
     lacks_input: bool = False
     wait: str = ""
+    lacks_metadata: bool = False
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):

@@ -6,6 +6,7 @@ import codecs
 
 from moldau.connect.files import oversized
 from moldau.connect.files.following.follow_context import MAX_LINE_BYTES, MAX_OPEN_FILES
+from moldau.connect.files.kubernetes.settings import KubernetesSettings
 from moldau.connect.files.records.containers import FORMATS
 from moldau.connect.files.records.stack_traces import LANGUAGES
 from moldau.connect.files.rotations.replacements import COPY_WAIT_MS
@@ -18,7 +19,7 @@ from moldau.connect.records import TOPIC_NAME
 from moldau.connect.settings import Setting, collecting
 
 
-class FileSettings(ParserSettings):
+class FileSettings(ParserSettings, KubernetesSettings):
     file = Setting(
         "file", list[str], doc="Files, directories and patterns such as `/var/log/**/*.log`, separated by commas."
     )
@@ -135,7 +136,7 @@ class FileSettings(ParserSettings):
 
     def file_problems(self) -> dict[str, str]:
         """Validate the file source's settings, and return an error message for each invalid setting."""
-        problems = self.parser_problems()
+        problems = self.parser_problems() | self.kubernetes_problems(is_container=self.container_format is not None)
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = (
                 f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
@@ -47,6 +47,9 @@ from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, Sourc
 from moldau.connect.settings import BadSettings
 from moldau.core.base.file_descriptors import soft_limit
 from moldau.core.base.log_limiter import LogLimiter
+
+if TYPE_CHECKING:
+    from moldau.connect.files.kubernetes.watch import PodWatch
 
 logger = logging.getLogger("moldau.connect")
 
@@ -115,6 +118,7 @@ class FileSource(FileSettings, SourceConnector):
     gives_same_keys = gives_log_keys = True
     has_header_lines = True
     _follower: FileFollower | None = None
+    _pod_watch: PodWatch | None = None
 
     @property
     def split_topic(self) -> str | None:
@@ -166,6 +170,8 @@ class FileSource(FileSettings, SourceConnector):
         checksums = None if self.has_log_fields else self._checksums
         history = ReadHistory(stored.known, stored.closed, stored.ran_ms, checksums, self._births, self._modified_ms)
         self._follower = FileFollower(OsLogFiles(), selection, history, self._follow_options(), self._watched)
+        if self._pod_watch is not None:
+            self._pod_watch.start()
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch from one file, or None if no lines arrive within `wait_s`.
@@ -197,6 +203,8 @@ class FileSource(FileSettings, SourceConnector):
         return batch
 
     def stop(self) -> None:
+        if self._pod_watch is not None:
+            self._pod_watch.stop()
         if self._follower is not None:
             for key, size in self._follower.unread_deleted():
                 logger.warning(_UNREAD_AT_STOP, self.name, printable(key), size)
@@ -230,6 +238,7 @@ class FileSource(FileSettings, SourceConnector):
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
+        self._pod_watch = self.pod_watch(self.name, node) if self.has_pod_metadata else None
         self._hours = RepeatedHours() if parser is None else parser.repeated_hours
         for key, time_ms in stored.repeated_hours.items():
             self._hours.resume({"file": key}, time_ms)
@@ -242,6 +251,7 @@ class FileSource(FileSettings, SourceConnector):
             as_json=writes_plain_json(self.converters),
             as_data=not self.has_log_fields,
             headers=self._headers,
+            pods=None if self._pod_watch is None else self._pod_watch.pods,
         )
         self._begins = self.start_pattern()
         if has_doubtful_slashes(self._begins):
@@ -460,6 +470,11 @@ class FileSource(FileSettings, SourceConnector):
                     if error.strerror in _READ_ERRORS:
                         problems.append(f"{printable(path)} is not read: {error.strerror}; fix or exclude the path")
         return problems
+
+    @property
+    def metadata_problem(self) -> str:
+        """Why the metadata of pods is unavailable, or an empty string."""
+        return "" if self._pod_watch is None else self._pod_watch.problem
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
         self._warnings.warn(message, self.name, printable(path), *details, key=(message, path))

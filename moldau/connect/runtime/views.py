@@ -96,7 +96,9 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
         problems = [task.connector.wait_reason]
     held = [failure.reported for failure in reversed(task.held.failures.values())][:RECENT_MAX]
-    lasting = [PipelineError(printable(text)) for text in (*problems, task.cuts_problem) if text]
+    lasting = [
+        PipelineError(printable(text)) for text in (*problems, task.cuts_problem, _metadata_problem(task)) if text
+    ]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
         for error in filter(None, [task.fatal_error, task.stall, *held, *lasting, *reversed(task.recent_errors.copy())])
@@ -118,7 +120,18 @@ def _progress(task: WorkerTask) -> TaskProgress:
         )
     stalled_since_ms = int(task.progress_s * 1000) if time.time() - task.progress_s > _STALLED_S else None
     is_empty = isinstance(task.connector, SourceConnector) and task.connector.began_without_input and not task.records
-    return TaskProgress(stalled_since_ms, bool(task.unreadable_inputs), lacks_input=is_empty, wait=task.wait or "")
+    return TaskProgress(
+        stalled_since_ms,
+        bool(task.unreadable_inputs),
+        lacks_input=is_empty,
+        wait=task.wait or "",
+        lacks_metadata=bool(_metadata_problem(task)),
+    )
+
+
+def _metadata_problem(task: WorkerTask) -> str:
+    connector = task.connector
+    return connector.metadata_problem if isinstance(connector, SourceConnector) else ""
 
 
 def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:

@@ -137,6 +137,10 @@ CASES = {
     ),
     "the progress of a retry is no part": (lambda t: sample(group({A: 5}, [], "g-moldau-retry")), {}),
     "a source has no input": (lambda t: connector("source", TaskProgress()), OK),
+    "an idle source lacks metadata": (
+        lambda t: connector("source", TaskProgress(lacks_metadata=True)),
+        {0: "degraded"},
+    ),
     "a source hangs": (lambda t: connector("source", TaskProgress(7)), BLOCKED),
     "a source polls slowly": (lambda t: connector("source", TaskProgress(t // 8)), OK),
     "a source skips records": (lambda t: connector("source", TaskProgress(), skipped=t), OK | {1: "degraded"}),

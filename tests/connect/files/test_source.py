@@ -311,7 +311,8 @@ def test_files_that_are_not_read_are_named(tmp_path: Path, caplog: pytest.LogCap
     (tmp_path / "a.log").write_bytes(b"\0\1\2\n")
     assert read(MemoryTopics(), file=f"{tmp_path}/a.log,{tmp_path}/b.log") == []
     assert sorted(caplog.messages) == [
-        f"c: {tmp_path}/a.log is not read: binary",
+        f"c: {tmp_path}/a.log is not read: binary; if it is UTF-16 without a byte order mark, "
+        "set `encoding` to UTF-16LE or UTF-16BE",
         f"c: {tmp_path}/b.log is not read: No such file or directory",
     ]
 

@@ -40,3 +40,13 @@ def test_a_pattern_without_a_match_is_shown_until_the_first_record(task, tmp_pat
     assert task_view(task).progress.lacks_input is lacks_input
     task.stored(1)
     assert not task_view(task).progress.lacks_input
+
+
+def test_unavailable_metadata_is_shown_but_is_not_unreadable_input(task: WorkerTask) -> None:
+    class WithoutMetadata(FileSource):
+        metadata_problem = "the API server is away"
+
+    task.connector = WithoutMetadata("c", {"file": "a.log", "topic": "t"})
+    view = task_view(task)
+    assert (view.progress.lacks_metadata, view.progress.has_unreadable) == (True, False)
+    assert [error.message for error in view.errors] == ["the API server is away"]

@@ -33,6 +33,7 @@ VALUES: dict[str, dict[str, Any]] = {
         "connect": {"enabled": True, "cluster": True, "replicas": 2},
         "logs": {"enabled": True, "loginSecretName": "collector", "config": {"parser": "auto", "batch.size": 1000000}},
     },
+    "logs with metadata": {"logs": {"enabled": True, "metadata": {"enabled": True, "annotations": ["team/*"]}}},
     "logs of Docker": {"logs": {"enabled": True, "runAsRoot": True, "extraHostPaths": ["/var/lib/docker/containers"]}},
     "without logins": {"console": {"enabled": True}, "registry": {"enabled": True}},
     "a company's cluster": {

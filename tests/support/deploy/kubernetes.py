@@ -34,6 +34,7 @@ class ControlPlane:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._port, self._token = free_port(), secrets.token_hex()
+        self.url = f"https://127.0.0.1:{self._port}"
         self._tls = ssl.create_default_context(cadata=authority(OURS).certificate.decode())
         self._kubeconfig = directory / "kubeconfig"
         self._processes = ExitStack()
@@ -99,7 +100,7 @@ class ControlPlane:
         (directory / "server.crt").write_bytes(pair.certificate)
         (directory / "ca.crt").write_bytes(authority(OURS).certificate)
         (directory / "tokens").write_text(f"{self._token},admin,admin,system:masters\n")
-        cluster = {"server": f"https://127.0.0.1:{self._port}", "certificate-authority": "ca.crt"}
+        cluster = {"server": self.url, "certificate-authority": "ca.crt"}
         kubeconfig = {
             "clusters": [{"name": "test", "cluster": cluster}],
             "users": [{"name": "admin", "user": {"token": self._token}}],

@@ -149,7 +149,8 @@ securityContext:
 
 {{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own;
 `loginSecretName`: the secret with another login than the administrator's; `https`: it gets the key of the certificate;
-`everyMachine`: the scheduling values of a DaemonSet; `checksum`: of files whose change restarts it. */}}
+`everyMachine`: the scheduling values of a DaemonSet; `checksum`: of files whose change restarts it;
+`serviceAccount`: the account whose API token it gets. */}}
 {{- define "moldau.worker" -}}
 {{- $root := .root }}
 metadata:
@@ -164,7 +165,10 @@ spec:
   # Its HTTP listener answers to the name of its service.
   hostname: {{ include "moldau.name" $root }}-{{ .component }}
   enableServiceLinks: false
-  automountServiceAccountToken: false
+  automountServiceAccountToken: {{ not (empty .serviceAccount) }}
+  {{- with .serviceAccount }}
+  serviceAccountName: {{ . }}
+  {{- end }}
   securityContext: {{- toYaml (.security | default $root.Values.podSecurityContext) | nindent 4 }}
   {{- with $root.Values.imagePullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 4 }}

@@ -11,10 +11,21 @@
 {{- if has $key (list "node" "file.exclude") }}
 {{- fail (printf "logs.config must not have %s: the chart sets it. To exclude files use logs.exclude" $key) }}
 {{- end }}
+{{- if has $key (list "kubernetes.metadata" "kubernetes.annotations") }}
+{{- fail (printf "logs.config must not have %s: use logs.metadata, which also grants the rights" $key) }}
+{{- end }}
 {{- $_ := set $config $key (include "moldau.text" $value) }}
 {{- end }}
 {{- $_ := set $config "node" "${env:NODE_NAME}" }}
 {{- $_ := set $config "file.exclude" (join "," $exclude) }}
+{{- $account := "" }}
+{{- if ($logs.metadata).enabled }}
+{{- $account = $logs.metadata.serviceAccountName | default $name }}
+{{- $_ := set $config "kubernetes.metadata" "true" }}
+{{- with $logs.metadata.annotations }}
+{{- $_ := set $config "kubernetes.annotations" (join "," .) }}
+{{- end }}
+{{- end }}
 {{- $connector := dict "name" "container-logs" "config" $config | toJson }}
 {{- $volumes := list }}
 {{- $mounts := list }}
@@ -51,5 +62,39 @@ spec:
     matchLabels:
       {{- include "moldau.selector" . | nindent 6 }}
       app.kubernetes.io/component: logs
-  template: {{- include "moldau.worker" (dict "root" . "component" "logs" "command" "connect run /etc/moldau/files/*" "port" 8083 "loginSecretName" $logs.loginSecretName "resources" $logs.resources "secretName" $logs.secretName "files" $name "checksum" (sha256sum $connector) "everyMachine" $logs "security" $security "extraVolumes" $volumes "extraVolumeMounts" $mounts) | nindent 4 }}
+  template: {{- include "moldau.worker" (dict "root" . "component" "logs" "command" "connect run /etc/moldau/files/*" "port" 8083 "loginSecretName" $logs.loginSecretName "resources" $logs.resources "secretName" $logs.secretName "files" $name "checksum" (sha256sum $connector) "everyMachine" $logs "security" $security "extraVolumes" $volumes "extraVolumeMounts" $mounts "serviceAccount" $account) | nindent 4 }}
+{{- if and $account (not ($logs.metadata).serviceAccountName) }}
+{{- $role := printf "%s:%s" .Release.Namespace $name }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  labels: {{- include "moldau.labels" . | nindent 4 }}
+---
+# RBAC cannot limit these rights to one node, or to the pods' metadata.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $role | quote }}
+  labels: {{- include "moldau.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $role | quote }}
+  labels: {{- include "moldau.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $role | quote }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $account }}
+    namespace: {{ .Release.Namespace | quote }}
+{{- end }}
 {{- end }}

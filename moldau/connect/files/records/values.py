@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.files import oversized
+from moldau.connect.files.kubernetes.pods import Pods
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.containers import container_fields
 from moldau.connect.files.records.csv_headers import CsvHeaders
@@ -38,7 +39,7 @@ class FileValues:
     """Turns lines into record values within the byte limit `most`. Without a `parser`, the values are text.
 
     `too_large(file)` is called for each line that must be split. With `as_json`, log records are returned as encoded
-    JSON. With `as_data`, values have only the fields that the file has.
+    JSON. With `as_data`, values have only the fields that the file has. `pods` has further fields for containers.
     """
 
     parser: ValueParser | None
@@ -48,6 +49,7 @@ class FileValues:
     as_json: bool
     as_data: bool
     headers: CsvHeaders | None
+    pods: Pods | None
 
     def __post_init__(self) -> None:
         """Decide whether values are returned as encoded JSON, and prepare the fields that the source adds to them."""
@@ -111,6 +113,8 @@ class FileValues:
         """Parse a container's log records into values with its metadata. Split values above the byte limit `most`."""
         assert self.parser is not None
         fields = {"file": file, "stream": None, **self._container_fields(file), **self._node_field}
+        metadata = self._pod_fields(file, len(records), most)
+        fields.update(metadata)
         by_stream = {stream: fields | {"stream": stream} for stream in ("stdout", "stderr", None)}
         texts, values = ["\n".join(record.lines) for record in records], []
         for text, record in zip(texts, records, strict=True):
@@ -122,10 +126,25 @@ class FileValues:
         if self.are_encoded:
             fitting = self._fitting_json(file, texts, list(map(_encode, values)), fields, most)
         else:
-            has_attributes = any(record.attributes for record in records)
+            has_attributes = bool(metadata) or any(record.attributes for record in records)
             fitting = self._fitting(file, texts, values, fields, most, measure_all=has_attributes)
         long_lines = {index: record.long_line for index, record in enumerate(records) if record.long_line}
         return self._with_long_lines(fitting, long_lines, most) if long_lines else fitting
+
+    def _pod_fields(self, file: str, count: int, most: int) -> Mapping[str, str]:
+        """Return the Kubernetes metadata for `count` records of a container's log, or count them as lacking it."""
+        container = self._container_fields(file)
+        if self.pods is None or "pod" not in container:
+            return {}
+        metadata = self.pods.fields_of(container)
+        # Each piece of a split line repeats the metadata, so the metadata must leave room for text.
+        if metadata and oversized.size_of(metadata) > most // 2:
+            why = "The pod metadata of %s exceeds half a record, and is left out. Choose fewer kubernetes.annotations."
+            self._warnings.warn(why, file)
+            metadata = None
+        if metadata is None:
+            self.counts["records_without_pod_metadata"] += count
+        return metadata or {}
 
     def _with_long_lines(self, values: Sequence[Any], long_lines: Mapping[int, Hashable], most: int) -> Sequence[Any]:
         """Return the values as `SplitValues`, with `long_lines` marking the pieces of overlong lines."""

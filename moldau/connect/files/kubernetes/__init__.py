@@ -1,0 +1,1 @@
+"""Adds the labels, annotations and owners of Kubernetes pods to container logs."""
