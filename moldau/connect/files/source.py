@@ -35,6 +35,7 @@ from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.records.joiner import JoinLimits, RecordJoiner, Released
 from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces, StartPattern
 from moldau.connect.files.records.values import FileValues
+from moldau.connect.files.rotations.rotation_names import original_path
 from moldau.connect.files.settings import FileSettings, file_encoding
 from moldau.connect.files.watching.discovery import FileSelection
 from moldau.connect.files.watching.globs import exclusion, is_pattern, rejoin_braces
@@ -448,7 +449,9 @@ class FileSource(FileSettings, SourceConnector):
             self.began_without_input |= self._left_out.issuperset(self._paths())
             if self._is_excluded is None or not self._is_excluded(path):
                 reason = notices.left_out[path]
-                advice = _LEFT_OUT_ADVICE.get(reason, "")
+                # Importing a log's own rotation would repeat its lines, so that is never advised.
+                is_rotation = original_path(path) != path and path not in self._named
+                advice = "" if is_rotation else _LEFT_OUT_ADVICE.get(reason, "")
                 logger.warning("%s: %s is not read: %s%s", self.name, printable(path), reason, advice)
 
     @property
