@@ -5,7 +5,7 @@ This is the fast path of `column_types`. Its types and values are those of `infe
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate, chain, repeat
 from types import NoneType
 from typing import Any, NamedTuple
@@ -18,7 +18,7 @@ from moldau.connect.columnar.column_types import DEPTH_MAX, SCALARS, ColumnType,
 from moldau.connect.columnar.values import UNWRITABLE, Mixed
 
 # Objects with more columns are usually sparse, so their arrays would take much more memory than their values.
-_COLUMNS_MAX = 200
+COLUMNS_MAX = 200
 _SIMPLE = {str: "string", float: "double", bool: "boolean"}
 
 
@@ -29,10 +29,10 @@ class Column(NamedTuple):
     array: pa.Array
 
 
-def plain_column(values: Sequence[Any]) -> Column | None:
+def plain_column(values: Sequence[Any], depth: int = 0) -> Column | None:
     """Return the values as a column. Return None if their types conflict, or if a value has no Arrow type."""
     try:
-        return _column(values, 0)
+        return _column(values, depth)
     except UNWRITABLE:
         return None
 
@@ -54,11 +54,8 @@ def _column(values: Sequence[Any], depth: int) -> Column:
     has_nulls = NoneType in classes
     classes.discard(NoneType)
     only = classes.pop() if len(classes) == 1 else object
-    if only in _SIMPLE:
-        return Column(ColumnType(_SIMPLE[only]), pa.array(values, SCALARS[_SIMPLE[only]]))
-    if only is int:
-        array = pa.array(values, pa.int64())
-        return Column(inferred(list(pc.min_max(array).as_py().values())), array)
+    if only is int or only in _SIMPLE:
+        return scalar_column(values, only)
     if only in (dict, list) and depth < DEPTH_MAX:
         nulls = pa.array([value is None for value in values], pa.bool_()) if has_nulls else None
         filled = [value or only() for value in values] if has_nulls else values
@@ -69,20 +66,33 @@ def _column(values: Sequence[Any], depth: int) -> Column:
     return Column(kind, column_types.array(values, kind))
 
 
+def scalar_column(values: Sequence[Any], kind: type) -> Column:
+    """Return a column of values that are None or have the class `kind`, which is int, str, float or bool."""
+    if kind is int:
+        array = pa.array(values, pa.int64())
+        return Column(inferred(list(pc.min_max(array).as_py().values())), array)
+    return Column(ColumnType(_SIMPLE[kind]), pa.array(values, SCALARS[_SIMPLE[kind]]))
+
+
 def _objects(rows: Sequence[Any], nulls: pa.Array | None, depth: int) -> Column:
     names = field_names(rows)
-    if case_repeats(names) or len(names) > _COLUMNS_MAX:
-        raise Mixed
     if not names:
         return Column(nested("struct", {}), pa.array(rows, pa.struct([]), mask=nulls))
+    return struct_column(names, (_column(field_values(rows, name), depth + 1) for name in names), nulls)
+
+
+def struct_column(names: list[str], fields: Iterable[Column], nulls: pa.Array | None) -> Column:
+    """Combine the columns of fields. Raise Mixed if they are too many, or if two names differ only in case."""
+    if case_repeats(names) or len(names) > COLUMNS_MAX:
+        raise Mixed
     kinds = {}
     arrays = []
     width = 0
-    for name in names:
-        kinds[name], array = _column(field_values(rows, name), depth + 1)
-        arrays.append(array)
-        width += kinds[name].columns
-        if width > _COLUMNS_MAX:
+    for name, field in zip(names, fields, strict=True):
+        kinds[name] = field.kind
+        arrays.append(field.array)
+        width += field.kind.columns
+        if width > COLUMNS_MAX:
             raise Mixed
     return Column(nested("struct", kinds), pa.StructArray.from_arrays(arrays, names, mask=nulls))
 

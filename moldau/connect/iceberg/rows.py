@@ -17,7 +17,7 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.iceberg.new_columns import NewColumns
 from moldau.connect.iceberg.settings import TIME_TRANSFORMS, IcebergSettings
 from moldau.connect.iceberg.table import SinkTable
-from moldau.connect.iceberg.values import fitted_column, is_empty
+from moldau.connect.iceberg.values import cast_array, fitted_column, is_empty
 from moldau.connect.log_records import OmissionWarnings, is_log_record
 from moldau.connect.records import SinkRecord
 
@@ -49,6 +49,23 @@ class RowFitter:
             self._reject(records, misfits)
             self._set_aside(rows, misfits, columns)
         return pa.table(columns, pa.schema(self._fields.values()))
+
+    def fit_arrays(self, arrays: Sequence[pa.Array]) -> pa.Table | None:
+        """Return arrays of objects as the table's columns, or None if some value needs `fit`."""
+        if self._table.loaded is None:
+            return None
+        self._follow_schema()
+        row = pa.field("row", pa.struct(list(self._fields.values())))
+        try:
+            return pa.Table.from_batches([pa.RecordBatch.from_struct_array(cast_array(array, row)) for array in arrays])
+        except ValueError:
+            return None
+
+    def _follow_schema(self) -> None:
+        schema = self._table.current.schema()
+        if schema.schema_id != self._schema_id:
+            self._fields = {field.name: field for field in schema_to_pyarrow(schema, include_field_ids=False)}
+            self._schema_id = schema.schema_id
 
     def _create(self, records: Sequence[SinkRecord]) -> None:
         self._table.refresh()
@@ -82,10 +99,7 @@ class RowFitter:
 
     def _columns(self, rows: Sequence[dict[str, Any]]) -> tuple[dict[str, pa.Array], Misfits]:
         """Return an array for each column of the table, and the fields that the arrays do not contain."""
-        schema = self._table.current.schema()
-        if schema.schema_id != self._schema_id:
-            self._fields = {field.name: field for field in schema_to_pyarrow(schema, include_field_ids=False)}
-            self._schema_id = schema.schema_id
+        self._follow_schema()
         names: set[str] = set().union(*rows)
         columns = {}
         misfits: Misfits = {}

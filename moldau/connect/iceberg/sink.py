@@ -12,6 +12,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from moldau.connect.batching import BatchingSink
+from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
@@ -46,9 +47,11 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink):
                 raise BadSettings({"connector.class": f"IcebergSink needs {package}: {install_command('iceberg')}"})
 
     def start(self) -> None:
+        from moldau.connect.columnar.json_columns import JsonColumns
         from moldau.connect.iceberg.writer import TableWriter
 
         self._writer = TableWriter(self, self.clock)
+        self.json_columns = JsonColumns()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         """Return the table's offsets. A topic that was created again is read from its beginning."""
@@ -76,6 +79,10 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink):
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
+        if isinstance(records, ColumnRecords) and self.json_columns is not None:
+            if self._writer.add_columns(records, self.last_records):
+                return
+            self.json_columns.note_unused()
         self._writer.add(records, self.last_records)
 
     def tick(self) -> bool:

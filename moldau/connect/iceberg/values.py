@@ -37,7 +37,7 @@ def fitted_column(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, lis
     """Return the values as an array of the field's type, and the indexes of those that do not fit and became null."""
     if column := plain_column(values):
         with suppress(ValueError):
-            return _cast(column.array, field), []
+            return cast_array(column.array, field), []
     return fitted_one_by_one(values, field)
 
 
@@ -66,7 +66,7 @@ def is_empty(value: Any) -> bool:
     return True
 
 
-def _cast(array: pa.Array, field: pa.Field) -> pa.Array:
+def cast_array(array: pa.Array, field: pa.Field) -> pa.Array:
     """Convert a whole array. Raise ValueError if its values have to be examined separately."""
     target = field.type
     if array.null_count and not field.nullable:
@@ -75,12 +75,12 @@ def _cast(array: pa.Array, field: pa.Field) -> pa.Array:
         return pa.nulls(len(array), target)
     if pa.types.is_struct(array.type) and pa.types.is_struct(target):
         present = {child.name: array.field(index) for index, child in enumerate(array.type)}
-        children = [_cast(present.pop(child.name, pa.nulls(len(array))), child) for child in target]
+        children = [cast_array(present.pop(child.name, pa.nulls(len(array))), child) for child in target]
         if any(child.null_count < len(child) for child in present.values()):
             raise Unfit
         return pa.StructArray.from_arrays(children, fields=list(target), mask=array.is_null())
     if pa.types.is_list(array.type) and pa.types.is_large_list(target):
-        items = _cast(array.values, target.value_field)
+        items = cast_array(array.values, target.value_field)
         return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), items, target, mask=array.is_null())
     if array.type == target or (array.type, target) in _LOSSLESS_CASTS:
         return array.cast(target)

@@ -7,8 +7,10 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+import pyarrow as pa
 from msgspec.structs import replace
 
+from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.iceberg.buffer import RowBuffer
@@ -78,7 +80,7 @@ class TableWriter:
         """Buffer all of the records, or raise an error and buffer none."""
         groups = by_origin(records)
         for place, group in groups.items():
-            if place in self.progress and group[0].offset < self.progress[place].offset:
+            if self._has_passed(place, group[0].offset):
                 raise TableChanged(
                     f"{place.topic}-{place.partition} went back to offset {group[0].offset}: the topic was created "
                     "again or truncated. If this repeats, stop the connector and alter its offsets"
@@ -88,11 +90,27 @@ class TableWriter:
         rows = values_of(records)
         with translated_errors(self._name):
             if set(map(type, rows)) == {dict}:
-                self._buffer.add(self._fitter.fit(records, rows), self._table.current.schema())
+                self._hold(self._fitter.fit(records, rows))
             else:
                 self._add_objects([replace(record, value=parsed(record.value)) for record in records])
         for place, group in groups.items():
             self.advance(place, group[-1].offset + 1, last_records.get(place))
+
+    def add_columns(self, batch: ColumnRecords, last_records: Mapping[TopicPartition, LastRecord]) -> bool:
+        """Buffer a batch from its columns. Return False, and buffer nothing, if it needs `add`."""
+        rows = self._fitter.fit_arrays([column.values.array for column in batch.columns.values()])
+        if rows is None or any(self._has_passed(place, column.first) for place, column in batch.columns.items()):
+            return False
+        self._hold(rows)
+        for place, column in batch.columns.items():
+            self.advance(place, column.last + 1, last_records.get(place))
+        return True
+
+    def _has_passed(self, place: TopicPartition, offset: int) -> bool:
+        return place in self.progress and offset < self.progress[place].offset
+
+    def _hold(self, rows: pa.Table) -> None:
+        self._buffer.add(rows, self._table.current.schema())
         self._settings.gauges["buffered_bytes"] = self._buffer.size
 
     def _add_objects(self, records: Sequence[SinkRecord]) -> None:
@@ -102,7 +120,7 @@ class TableWriter:
             raise BadRecords(dict.fromkeys(others, _NOT_AN_OBJECT))
         if kept := [records[index] for index in indexes]:
             try:
-                self._buffer.add(self._fitter.fit(kept, values_of(kept)), self._table.current.schema())
+                self._hold(self._fitter.fit(kept, values_of(kept)))
             except BadRecords as bad:
                 raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
         self._settings.counts["ignored_tombstones"] += len(records) - len(kept)

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from moldau.connect.columnar import column_types
-from moldau.connect.columnar.arrays import plain_column, widened
+from moldau.connect.columnar.arrays import Column, plain_column, widened
 from moldau.connect.columnar.column_types import ColumnType
 from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.logical_types import PRECISION
@@ -70,7 +70,7 @@ class Parquet(FileFormat):
                 if len(values) > 1:
                     raise Mixed from None
         if len(values) >= _ARRAY_VALUES_MIN and (column := plain_column(values)):
-            return Chunk(column.kind, pickle.dumps(column.array))
+            return column_chunk(column)
         return Chunk(column_types.inferred(values), pickle.dumps(values))
 
     def joined(self, first: Any, second: Any) -> Any:
@@ -113,6 +113,11 @@ class Parquet(FileFormat):
             if tables:
                 writer.write_table(pa.concat_tables(tables))
         return bytes(output.getvalue())
+
+
+def column_chunk(column: Column) -> Chunk:
+    """Return the chunk for values that are already a column."""
+    return Chunk(column.kind, pickle.dumps(column.array))
 
 
 def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any] | pa.Array]:

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from moldau.connect.records import SinkRecord, TopicPartition
@@ -21,6 +21,9 @@ from moldau.connect.settings import BadSettings, checking
 from moldau.connect.time_zones import parse_zone
 from moldau.connect.transforms.java.date_format import DAY_MS, MONTHS, WEEKDAYS, means_week_year
 from moldau.core.base.log_limiter import LogLimiter
+
+if TYPE_CHECKING:
+    from moldau.connect.columnar.arrays import Column
 
 NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 
@@ -178,6 +181,30 @@ class Paths:
             return paths
         tombstones = self._settings.tombstone_directory
         return [tombstones if record.value is None else path for record, path in zip(records, paths, strict=True)]
+
+    @property
+    def takes_columns(self) -> bool:
+        """Whether the settings allow `common_directory`."""
+        needs_records = self._kind == "Field" or (self._is_timed and self._settings.extractor == "Record")
+        return not needs_records and self._settings.rotate_ms <= 0
+
+    def common_directory(self, values: Column, partition: int, now_ms: int) -> str | None:
+        """Return the directory of all the values, or None if their records have to be examined separately."""
+        if not self._is_timed:
+            return f"partition={partition}"
+        if self._settings.extractor == "Wallclock":
+            return self._of_second(now_ms // 1000)
+        name = self._settings.timestamp_field
+        kind = values.kind.fields.get(name)
+        if "." in name or kind is None or kind.name != "int" or values.array.field(name).null_count:
+            return None
+        import pyarrow.compute as pc
+
+        seconds = pc.divide(values.array.field(name), 1000).unique().to_pylist()
+        if min(seconds) * 1000 < _SECONDS.stop or max(seconds) * 1000 >= _LAST_MS:
+            return None
+        paths = set(map(self._of_second, seconds))
+        return paths.pop() if len(paths) == 1 else None
 
     def _time_directory(self, second: int) -> str:
         """Return the directory for a Unix time. Periods follow local time, so a day begins at midnight."""

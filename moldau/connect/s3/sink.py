@@ -17,6 +17,7 @@ from urllib.parse import unquote
 import msgspec
 
 from moldau.connect.batching import BatchingSink
+from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.record_groups import by_origin, values_of
@@ -26,7 +27,7 @@ from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
 from moldau.connect.s3.paths import Paths, escaped, joined
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.s3.workers import Workers
-from moldau.connect.s3.writer import PartitionWriter, longest_open_ms
+from moldau.connect.s3.writer import PartitionWriter, Run, longest_open_ms
 from moldau.connect.settings import BadSettings
 from moldau.connect.transforms.data import parsed
 from moldau.core.base.errors import MoldauError
@@ -68,6 +69,10 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         self._is_healthy = True
         # Use two pools to avoid a deadlock: each partition's job waits for the jobs that upload its objects.
         self._pools = self._by_partition, self._by_object = Workers(self.threads), Workers(self.threads)
+        if self.formats == {"values": "ParquetFormat"} and self._paths.takes_columns:
+            from moldau.connect.columnar.json_columns import JsonColumns
+
+            self.json_columns = JsonColumns()
 
     def open_bucket(self) -> Bucket:
         from moldau.connect.s3.bucket import open_bucket
@@ -114,6 +119,20 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
+        now_ms = int(self.clock() * 1000)
+        if isinstance(records, ColumnRecords):
+            plans = {
+                place: self._writers[place].plan_column(column, now_ms) for place, column in records.columns.items()
+            }
+            if all(plans.values()):
+                self._buffer(plans, now_ms)
+                return
+            if self.json_columns is not None:
+                self.json_columns.note_unused()
+        self._buffer(self._plan(records, now_ms), now_ms)
+
+    def _plan(self, records: Sequence[SinkRecord], now_ms: int) -> dict[TopicPartition, list[Run]]:
+        """Encode the records of each partition. Raise BadRecords if some cannot be written."""
         classes = set(map(type, values_of(records)))
         if msgspec.Raw in classes:
             records = [msgspec.structs.replace(record, value=parsed(record.value)) for record in records]
@@ -130,22 +149,24 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         def reject(record: SinkRecord, why: str) -> None:
             reasons[id(record)] = why
 
-        now_ms = int(self.clock() * 1000)
-        writers = [self._writers[place] for place in groups]
-        plans = [writer.plan(group, now_ms, reject) for writer, group in zip(writers, groups.values(), strict=True)]
+        plans = {place: self._writers[place].plan(group, now_ms, reject) for place, group in groups.items()}
         if reasons:
             raise BadRecords(
                 {index: reasons[id(record)] for index, record in enumerate(records) if id(record) in reasons}
             )
+        if tombstones:
+            self.counts["ignored_tombstones"] += tombstones
+        return plans
+
+    def _buffer(self, plans: Mapping[TopicPartition, list[Run]], now_ms: int) -> None:
         was_healthy, self._is_healthy = self._is_healthy, False
-        for writer, runs in zip(writers, plans, strict=True):
+        for place, runs in plans.items():
+            writer = self._writers[place]
             writer.last_record = self.last_records.get(writer.place)
             for run in runs:
                 writer.add(run, now_ms)
         self._keep_limits()
         self._is_healthy = was_healthy
-        if tombstones:
-            self.counts["ignored_tombstones"] += tombstones
 
     def _keep_limits(self) -> None:
         """Close the files of the largest partitions until the buffers are within their limits."""

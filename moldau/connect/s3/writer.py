@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from moldau.connect.columnar.records import PartitionColumn
 from moldau.connect.columnar.values import UNWRITABLE
 from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.records import SinkRecord, TopicPartition
@@ -92,6 +93,20 @@ class PartitionWriter:
                 runs.append(Run(pieces, times[start], offset, end is not None))
             start = end or 0
         return runs
+
+    def plan_column(self, column: PartitionColumn, now_ms: int) -> list[Run]:
+        """Return what `plan` would for these values, if they all go into one file. Otherwise return an empty list."""
+        from moldau.connect.s3.parquet import column_chunk
+
+        count = len(column.values.array)
+        room = self.settings.flush_size - self.buffer.records
+        path = self.paths.common_directory(column.values, self.place.partition, now_ms)
+        if path is None or count > room or column.first < (self._offset or 0):
+            return []
+        stem = self.paths.stem(self.place.topic, path, self.place, column.first)
+        chunks = {"values": column_chunk(column.values)}
+        piece = Piece((self.place.topic, path), stem, chunks, column.first, column.last, count)
+        return [Run([piece], now_ms, column.last + 1, ends_commit=count == room)]
 
     def _ends(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[int]:
         """Return the indexes of the records before which a commit must end, because of a size or time limit.

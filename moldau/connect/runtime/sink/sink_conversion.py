@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import repeat
+from functools import partial
+from itertools import groupby, repeat
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from confluent_kafka import Message
 
 from moldau.client.consumer.headers import Headers, all_headers, headers_of
+from moldau.connect.columnar.records import ColumnRecords, PartitionColumn
 from moldau.connect.connector import stop_unstarted
 from moldau.connect.converters import ConversionFailed, Converter
+from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
-from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
+from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, TopicPartition
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.change_columns import RunFinder
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
@@ -29,6 +32,11 @@ from moldau.connect.transforms.chain import Chain
 from moldau.serialization.json_strings import marked_values, with_marks, with_renamed_marks
 from moldau.serialization.retractions import has_retraction
 from moldau.serialization.wire_format import schema_topics
+
+if TYPE_CHECKING:
+    from moldau.connect.columnar.json_columns import JsonColumns
+
+_COLUMN_RECORDS_MIN = 100  # With fewer records per partition, the fixed cost of columns outweighs their gain.
 
 
 class SinkBatch(NamedTuple):
@@ -80,6 +88,7 @@ class SinkConversion:
         self._marks_log_records = getattr(config.kind, "reads_log_keys", False)
         self._types: RestoredTypes | None = None
         self._runs: RunFinder | None = None
+        self._json_columns: JsonColumns | None = None
         self._repeated = repeated
         self._late_types: LateTypes | None = None
         # The batch's records as they were before their types were restored. Each key is the id() of the restored
@@ -101,6 +110,12 @@ class SinkConversion:
         self._restores_only_headers = getattr(config.kind, "restores_types", False)
         if self._restores_only_headers:
             self._types = RestoredTypes(config.key_converter, config.value_converter, chain, ())
+
+    def use_columns(self, decoder: JsonColumns | None) -> None:
+        """Decode values with a sink's decoder of columns, if they are plain JSON that no transform needs."""
+        converter = self._config.value_converter
+        if type(converter) is JsonConverter and not converter.schemas and not self._chain:
+            self._json_columns = decoder
 
     def repeats_headers(self, first: Message) -> bool:
         """Return whether a batch that begins with this message probably has change events with equal headers."""
@@ -132,7 +147,8 @@ class SinkConversion:
         records: Sequence[SinkRecord]
         places: Sequence[int] = range(len(messages))  # the index of each record's message
         try:
-            records = self._rows(messages, headers, after) or self._decoded(messages, headers)
+            in_bulk = self._rows(messages, headers, after) or self._columns(messages, headers, after)
+            records = in_bulk or self._decoded(messages, headers)
         except ConversionFailed:  # retry record by record
             records, places = self._decoded_one_by_one(messages, failures)
         if self._chain:
@@ -220,6 +236,23 @@ class SinkConversion:
 
         return RowRecords(topics.pop(), rows, after, record)
 
+    def _columns(self, messages: Sequence[Any], headers: Sequence[Headers], after: Offsets) -> ColumnRecords | None:
+        """Decode the values as columns, or return None if that fast path does not apply. May raise ConversionFailed."""
+        topics = {place.topic for place in after}
+        if self._json_columns is None or len(topics) != 1 or len(messages) < _COLUMN_RECORDS_MIN * len(after):
+            return None
+        if any(headers) and (has_retraction(headers) or (self._types is not None and needs_restoring(headers))):
+            return None
+        columns = {}
+        for partition, group in _by_partition(messages).items():
+            if (values := self._json_columns.decode(list(map(Message.value, group)))) is None:
+                return None
+            columns[TopicPartition(min(topics), partition)] = PartitionColumn(
+                values, group[0].offset(), group[-1].offset()
+            )
+        _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)  # A bad key must fail.
+        return ColumnRecords(columns, partial(self._decoded, messages, headers))
+
     def _keys(self, messages: Sequence[Message]) -> list[bytes | None]:
         return _contents(self._config.key_converter, list(map(Message.key, messages)), messages)
 
@@ -298,6 +331,14 @@ class SinkConversion:
         if self._late_types is not None:
             self._plain[id(typed)] = record
         return typed
+
+
+def _by_partition(messages: Sequence[Message]) -> dict[int, list[Any]]:
+    """Group the messages of one topic by partition, keeping their order."""
+    groups: dict[int, list[Any]] = {}
+    for partition, run in groupby(messages, Message.partition):
+        groups.setdefault(partition or 0, []).extend(run)
+    return groups
 
 
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:

@@ -222,6 +222,7 @@ class SinkTask:
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )
+            self._conversion.use_columns(sink.json_columns)
             if isinstance(sink, FingerprintingSink) and sink.views is not None:
                 self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(

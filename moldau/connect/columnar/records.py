@@ -1,0 +1,43 @@
+"""Carries a batch of plain JSON to a sink as columns, without an object for each record. It does not need pyarrow."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from moldau.connect.records import SinkRecord, TopicPartition
+
+if TYPE_CHECKING:
+    from moldau.connect.columnar.arrays import Column
+
+
+class PartitionColumn(NamedTuple):
+    """The values of a partition's records in one batch, with the first and the last offset."""
+
+    values: Column
+    first: int
+    last: int
+
+
+class ColumnRecords(Sequence[SinkRecord]):
+    """A batch whose values are held as columns. Reading an item decodes all messages as normal records."""
+
+    def __init__(
+        self, columns: Mapping[TopicPartition, PartitionColumn], decode: Callable[[], list[SinkRecord]]
+    ) -> None:
+        self.columns = columns
+        self._decode = decode
+
+    def __len__(self) -> int:
+        return sum(len(column.values.array) for column in self.columns.values())
+
+    def __getitem__(self, index: int | slice) -> Any:
+        return self._records[index]
+
+    def __iter__(self) -> Iterator[SinkRecord]:
+        return iter(self._records)
+
+    @cached_property
+    def _records(self) -> list[SinkRecord]:
+        return self._decode()
