@@ -12,11 +12,17 @@ from pyiceberg.io.pyarrow import write_file
 from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PartitionFieldValue, PartitionKey
 from pyiceberg.schema import Schema
-from pyiceberg.table import Table, WriteTask
+from pyiceberg.table import Table, TableProperties, WriteTask
 
 from moldau.connect.iceberg.table import TableChanged
 
 _RECENT_MAX = 32  # Live input comes in tiny batches. They are merged, because each array has a fixed overhead.
+# A partition's values are part of its files' paths, unless they might exceed a file system's limit for a name.
+_DIRECTORY_MAX = 255
+_WITHOUT_DIRECTORY = {
+    TableProperties.OBJECT_STORE_ENABLED: "true",
+    TableProperties.WRITE_OBJECT_STORE_PARTITIONED_PATHS: "false",
+}
 
 
 @dataclass
@@ -55,7 +61,9 @@ class RowBuffer:
             metadata = table.metadata.model_copy(update={"current_schema_id": rows.schema.schema_id})
             for key, part in _by_partition(columns, rows.schema, table):
                 task = WriteTask(uuid.uuid4(), 0, rows.schema, part.to_batches(), partition_key=key)
-                files += write_file(table.io, metadata, iter([task]))
+                is_long = key is not None and len(key.to_path()) > _DIRECTORY_MAX
+                layout = {"properties": metadata.properties | _WITHOUT_DIRECTORY} if is_long else {}
+                files += write_file(table.io, metadata.model_copy(update=layout), iter([task]))
         for file in files:
             file.spec_id = table.spec().spec_id
         return files

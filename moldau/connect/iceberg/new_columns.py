@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
 from itertools import chain, count
@@ -50,9 +50,14 @@ class NewColumns:
     def __init__(self, table: TableSchema, times: Collection[str], columns_max: int) -> None:
         self.found: dict[Path, types.IcebergType] = {}
         self._names = {name.lower() for name in index_by_name(table)}
+        self._reserved: set[str] = set()
         self._times = times
         self._columns_max = columns_max
         self._ids = count(1)
+
+    def reserve(self, names: Iterable[str]) -> None:
+        """Give no column to fields with these names."""
+        self._reserved.update(map(str.lower, names))
 
     def search(self, kind: types.IcebergType, values: Sequence[Any], schema: Schema | None, path: Path = ()) -> None:
         """Find the fields of the values that the existing type `kind` lacks."""
@@ -74,7 +79,8 @@ class NewColumns:
     def _column(self, path: Path, values: Sequence[Any], schema: Schema | None) -> types.NestedField | None:
         """Return a new column, or None if the field cannot have one yet."""
         name = ".".join(path).lower()
-        if not path[-1] or not name.isprintable() or name in self._names or len(self._names) >= self._columns_max:
+        is_taken = name in self._names or name in self._reserved
+        if not path[-1] or not name.isprintable() or is_taken or len(self._names) >= self._columns_max:
             return None
         self._names.add(name)
         kind = self._type(path, [parsed(value) for value in values if value is not None], schema)

@@ -43,7 +43,7 @@ class RowFitter:
             self._create(records)
         columns, misfits = self._columns(rows)
         # A batch with several schemas may need a round for each of them.
-        while misfits and self._add_columns([records[index] for index in sorted(misfits)]):
+        while misfits and self._update_schema([records[index] for index in sorted(misfits)]):
             columns, misfits = self._columns(rows)
         if misfits:
             self._reject(records, misfits)
@@ -75,11 +75,13 @@ class RowFitter:
                 raise BadRecords(dict.fromkeys(range(len(records)), "it has no values from which to create the table"))
             self._table.create(new.as_schema())
 
-    def _add_columns(self, records: Sequence[SinkRecord]) -> bool:
+    def _update_schema(self, records: Sequence[SinkRecord]) -> bool:
         """Add the columns that the records need, if that is allowed. Return whether the schema has changed."""
         if self._settings.adds_columns and self._new_columns(records).found:
             self._table.refresh()  # Another task may have added the columns.
             self._table.add_columns(self._new_columns(records).found)
+        elif not all(map(is_log_record, records)):
+            self._table.refresh()  # Before records are rejected, see whether a user has changed the table for them.
         return self._table.current.schema().schema_id != self._schema_id
 
     def _new_columns(self, records: Sequence[SinkRecord]) -> NewColumns:
@@ -88,6 +90,8 @@ class RowFitter:
         has_logs = any(map(is_log_record, records))
         times = {rule.column for rule in self._settings.partition_rules if rule.transform in TIME_TRANSFORMS}
         new = NewColumns(schema, times | {"timestamp"} if has_logs else times, self._settings.columns_max)
+        if self._table.loaded:
+            new.reserve(field.name for field in self._table.loaded.spec().fields)
         by_schema: dict[int, list[SinkRecord]] = {}
         for record in records:
             by_schema.setdefault(id(record.value_schema), []).append(record)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
@@ -21,6 +22,7 @@ from moldau.connect.transforms.data import parsed
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECONDS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
+_NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")  # `fromisoformat` would drop these digits.
 _LOSSLESS_CASTS = {  # Arrow raises an error if one of these casts would change a value.
     (pa.string(), pa.large_string()),
     (pa.binary(), pa.large_binary()),
@@ -150,7 +152,7 @@ def _number(value: int | float | Decimal, target: pa.DataType) -> Any:
 def _time(value: Any, target: pa.DataType) -> date | time:
     """Convert a time, ISO 8601 text, or the milliseconds of a timestamp. A timestamp without a zone is in UTC."""
     kind: Any = datetime if pa.types.is_timestamp(target) else date if pa.types.is_date(target) else time
-    if type(value) is str:
+    if type(value) is str and not _NANOSECONDS.search(value):
         value = kind.fromisoformat(value)
     elif type(value) is int:
         value = _EPOCH + timedelta(milliseconds=value)

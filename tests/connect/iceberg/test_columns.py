@@ -6,6 +6,7 @@ import json
 import time
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 from uuid import UUID
 
@@ -63,7 +64,8 @@ def test_odd_log_values_are_set_aside(lake: Lake) -> None:
     sink = lake.sink({PARTITION_BY: "hour(timestamp)", "moldau.columns.max": "7"})
     sink.put(records_of([LOG | {"n": 0, "status": 200}]))
     odd = [{"status": value} for value in ("-", 1.5, True, 2**70, {"code": 1}, [1, "a"])]
-    odd += [{"timestamp": 10**17}, {"timestamp": "soon"}, {"Status": 1}, {"": 1}]
+    odd += [{"timestamp": 10**17}, {"timestamp": "soon"}, {"Status": 1}, {"": 1}, {"timestamp_hour": 1}]
+    odd += [{"timestamp": "2026-03-14T09:00:00.123456789Z"}]
     extras = [*odd, {"last": 1, "beyond": 2}, {"message": "\ud800"}]
     drain(sink, records_of([LOG | {"n": number} | extra for number, extra in enumerate(extras, 1)], 1))
     kept = [json.loads(row["moldau_unfit"]) for row in lake.rows()[1:]]
@@ -87,6 +89,22 @@ def test_a_fixed_table_omits_log_fields_and_rejects_other_records(lake: Lake, ca
     assert lake.rows() == [{"n": 7}]
     assert (sink.counts["omitted_log_fields"], sink.counts["ignored_tombstones"]) == (3, 1)
     assert "cannot hold the field 'message'" in caplog.text
+
+
+def test_a_column_that_a_user_adds_is_used_at_once(lake: Lake) -> None:
+    sink = lake.sink({"iceberg.tables.evolve-schema-enabled": "false"})
+    sink.put(records_of([{"n": 0}]))
+    lake.table.update_schema().union_by_name(pa.schema({"more": pa.int64()})).commit()
+    drain(sink, records_of([{"n": 1, "more": 2}], 1))
+    assert lake.rows() == [{"n": 0, "more": None}, {"n": 1, "more": 2}]
+
+
+def test_odd_partition_values_are_stored(lake: Lake) -> None:
+    hosts = ["é" * 300, "", "..", "a\0b?#", "\U0010ffff" * 20]
+    times = [-62_135_596_800_000, 253_402_300_799_999, -1, 0, None]
+    rows = [{"n": number, "host": host, "at": times[number]} for number, host in enumerate(hosts)]
+    drain(lake.sink({PARTITION_BY: "host,hour(at)"}), records_of(rows))
+    assert [row["host"] for row in lake.rows()] == hosts
 
 
 def test_a_schema_decides_the_types(lake: Lake) -> None:
@@ -144,7 +162,11 @@ def test_whole_columns_are_converted_like_single_values(values: list[Any]) -> No
 
 
 @pytest.mark.prove
-def test_javas_library_reads_the_table(lake: Lake) -> None:
+@pytest.mark.parametrize("catalog", ["sqlite", "java-rest"])
+def test_javas_library_reads_the_table(lake: Lake, tmp_path: Path, catalog: str) -> None:
+    if catalog == "java-rest":
+        url = lake.enter_context(iceberg_java.rest_catalog(tmp_path))
+        lake = lake.enter_context(Lake(tmp_path, {"uri": url}))
     merging = {"iceberg.tables.auto-create-props.commit.manifest.min-count-to-merge": "2"}
     partitioning = {PARTITION_BY: "day(timestamp),bucket(service.name, 4),severity"}
     sink = lake.sink({"moldau.snapshot.retention.ms": "1"} | partitioning | merging)

@@ -1,4 +1,4 @@
-"""Reads a table with Java's Iceberg library.
+"""Reads a table, and serves a REST catalog, with Java's Iceberg library.
 
 `python -m tests.support.apps.iceberg_java fetch` resolves the jars into the user's cache with Maven.
 """
@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support import peer
+from tests.support.brokers.ports import free_port
 from tests.support.requirements import need, unavailable
 
 _POM = Path(__file__).with_name("iceberg.pom.xml")
-_READER = Path(__file__).parents[1] / "java" / "ReadIceberg.java"
+_PROGRAMS = Path(__file__).parents[1] / "java"
 
 
 def _jars() -> Path:
@@ -29,12 +32,28 @@ def fetch() -> None:
         partial.rename(_jars())
 
 
-def read(metadata_location: str, column: str, value: str) -> list[str]:
-    """Return the sorted rows of a local table in which a column has a value, as Java prints them."""
+def _command(program: str, *arguments: str) -> list[str]:
     if not _jars().exists():
         unavailable("Java's Iceberg library (python -m tests.support.apps.iceberg_java fetch)")
-    command = [need("java"), *peer.QUICK_JVM, "-cp", f"{_jars()}/*", str(_READER), metadata_location, column, value]
-    return sorted(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines())
+    return [need("java"), *peer.QUICK_JVM, "-cp", f"{_jars()}/*", str(_PROGRAMS / program), *arguments]
+
+
+def read(metadata_location: str, column: str, value: str) -> list[str]:
+    """Return the sorted rows of a local table in which a column has a value, as Java prints them."""
+    command = _command("ReadIceberg.java", metadata_location, column, value)
+    return sorted(subprocess.check_output(command, text=True).splitlines())
+
+
+@contextmanager
+def rest_catalog(folder: Path) -> Iterator[str]:
+    """Serve a REST catalog whose tables are in the folder, and yield its URL."""
+    port = str(free_port())
+    with subprocess.Popen(_command("IcebergRest.java", port, f"file://{folder}"), stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline() == b"ready\n"
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            process.kill()
 
 
 if __name__ == "__main__":
