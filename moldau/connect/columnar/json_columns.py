@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from operator import attrgetter
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -48,7 +48,7 @@ class JsonColumns:
             return None
 
     def note_unused(self) -> None:
-        """Note that the sink needed a batch as records after all. If that is frequent, most batches are skipped."""
+        """Note that the sink needed a batch as records after all. The next few calls of `decode` do not try."""
         self._skips = _UNUSED_SKIPS
 
     def _rows(self, contents: Sequence[bytes]) -> list[Any]:
@@ -79,10 +79,11 @@ class JsonColumns:
         return self._decoder
 
     def _column(self, rows: Sequence[Any], contents: Sequence[bytes]) -> Column:
+        cells = list(chain.from_iterable(map(msgspec.structs.astuple, rows)))
         columns = {}
         firsts = set()  # the rows in which a field first appears; -1 stands for none
         for index, (name, kind) in enumerate(self._classes.items()):
-            values = list(map(attrgetter(f"field_{index}"), rows))
+            values = cells[index :: len(self._classes)]
             if kind in _CHECKED:
                 columns[name] = scalar_column(values, kind)
                 firsts.add(0 if values[0] is not None else pc.index(columns[name].array.is_valid(), True).as_py())

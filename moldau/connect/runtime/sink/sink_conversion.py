@@ -36,7 +36,7 @@ from moldau.serialization.wire_format import schema_topics
 if TYPE_CHECKING:
     from moldau.connect.columnar.json_columns import JsonColumns
 
-_COLUMN_RECORDS_MIN = 100  # With fewer records per partition, the fixed cost of columns outweighs their gain.
+_COLUMN_RECORDS_MIN = 200  # With fewer records per partition, the fixed cost of columns outweighs their gain.
 
 
 class SinkBatch(NamedTuple):
