@@ -19,7 +19,6 @@ from moldau.core.base.errors import ConfigError
 from moldau.worker.user_code import require_sync
 
 if TYPE_CHECKING:
-    from moldau.connect.columnar.json_columns import JsonColumns
     from moldau.connect.converters.base import Converter
 
 
@@ -359,7 +358,6 @@ class SinkConnector(Connector, ABC):
     """
 
     takes_rows = False  # whether the worker should pass batches as RowRecords when it can
-    json_columns: JsonColumns | None = None  # If `start` sets it, the worker passes ColumnRecords when it can.
     exact_numbers = False
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
     restores_types = False  # whether values should get the types that a capture connector has put into their headers

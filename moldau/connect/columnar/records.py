@@ -10,6 +10,13 @@ from moldau.connect.records import SinkRecord, TopicPartition
 
 if TYPE_CHECKING:
     from moldau.connect.columnar.arrays import Column
+    from moldau.connect.columnar.json_columns import JsonColumns
+
+
+class ColumnarSink:
+    """A base class of sinks that can take ColumnRecords. The worker passes them if `start` sets `json_columns`."""
+
+    json_columns: JsonColumns | None = None
 
 
 class PartitionColumn(NamedTuple):

@@ -12,7 +12,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from moldau.connect.batching import BatchingSink
-from moldau.connect.columnar.records import ColumnRecords
+from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("moldau.connect")
 
 
-class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink):
+class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSink):
     """Appends records to an Apache Iceberg table, exactly once."""
 
     exact_numbers = True

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import msgspec
 
 from moldau.connect.batching import BatchingSink
-from moldau.connect.columnar.records import ColumnRecords
+from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.record_groups import by_origin, values_of
@@ -41,7 +41,7 @@ logger = logging.getLogger("moldau.connect")
 _TOMBSTONE = "the record is a tombstone; set behavior.on.null.values to ignore or write"
 
 
-class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
+class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
     """Writes records to S3 or a compatible store as JSON lines, Parquet, Avro or bytes."""
 
     exact_numbers = True

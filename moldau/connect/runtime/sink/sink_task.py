@@ -29,6 +29,7 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.client.views.store import read_declarations
 from moldau.connect.batching import BatchingSink, TargetUnavailable
+from moldau.connect.columnar.records import ColumnarSink
 from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.origins import Origins
@@ -222,7 +223,8 @@ class SinkTask:
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )
-            self._conversion.use_columns(sink.json_columns)
+            if isinstance(sink, ColumnarSink):
+                self._conversion.use_columns(sink.json_columns)
             if isinstance(sink, FingerprintingSink) and sink.views is not None:
                 self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(
