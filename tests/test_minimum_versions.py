@@ -23,6 +23,7 @@ MAIN_JOBS = [
     "tests/eventstore/privacy/test_personal_fields.py",
     "tests/examples/test_secured.py",  # certificates, logins, ACLs
     "tests/connect/sql/postgresql/test_dialect.py",
+    "tests/connect/columnar/test_arrays.py",
     "tests/serialization/test_schema_decoder.py",
     "tests/serialization/schemas/protobuf/test_typed.py",
     "tests/connect/converters/test_with_registry.py",
@@ -49,9 +50,11 @@ def minimum_versions(names: set[str]) -> list[str]:
 @pytest.mark.parametrize(
     ("extras", "jobs"),
     [
-        pytest.param(PROJECT["optional-dependencies"].keys() - {"sso"}, MAIN_JOBS, id="main"),
+        pytest.param(PROJECT["optional-dependencies"].keys() - {"sso", "iceberg"}, MAIN_JOBS, id="main"),
         # Authlib needs a newer version of cryptography than the other extras do.
         pytest.param({"sso"}, ["tests/client/oidc"], id="sso"),
+        # pyiceberg needs newer versions of pyarrow and SQLAlchemy.
+        pytest.param({"iceberg"}, ["tests/connect/iceberg/test_columns.py"], id="iceberg"),
     ],
 )
 def test_each_layer_works_with_the_minimum_versions(tmp_path: Path, extras: set[str], jobs: list[str]) -> None:
