@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Any
 
 from moldau.streams import App, count
 from moldau.streams.dsl.topology import Grouping
@@ -22,7 +21,7 @@ def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:
     told: list[tuple[int, int]] = []
     heard = SourceTimes()
 
-    def write(topic: str, key: bytes | None, value: bytes | None, timestamp: Any = None, partition: int = -1) -> None:
+    def write(topic, key, value, timestamp=None, partition=-1, headers=None) -> None:
         heard.take(value or b"")
         told.append((partition, heard.progress().shown))
 
