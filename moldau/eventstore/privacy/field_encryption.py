@@ -126,6 +126,15 @@ class FieldEncryption:
             subjects |= used
         return revealed
 
+    async def has_masks(self, events: Sequence[StoredEvent]) -> bool:
+        """Return whether one of the events has a personal field of a forgotten subject."""
+        subjects: set[str] = set()
+        for stored in await self.reveal(events):
+            with contextlib.suppress(UnknownEvent):
+                for part in self._personal_parts(stored, self._codec.decode(stored)):
+                    subjects.update(value.subject for value in part.values if is_subject(value.subject))
+        return bool(subjects and await self.keyring.forgotten_among(subjects))
+
     def _is_news(self, stored: StoredEvent) -> bool:
         """Return whether a `Forgotten` event reports an erased key that the key cache does not know about yet."""
         # Ignore a malformed event here, because the reader reports it when decoding it.

@@ -1,4 +1,4 @@
-"""Encodes states for snapshots and tables, and rejects a state that would not decode to an exact copy.
+"""Encodes states for snapshots, and rejects a state that would not decode to an exact copy.
 
 The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, and a time
 with a `ZoneInfo`. It also rejects an undeclared attribute, and a list that is referenced twice. The order of sets is
@@ -33,9 +33,8 @@ class StateNotStorable(StoreError):
 
 
 class StateCodec:
-    def __init__(self, kind: Any, *, widens_ints: bool = False) -> None:
-        """Raise TypeError if the state type `kind` cannot be stored. See `difference` for `widens_ints`."""
-        self._widens_ints = widens_ints
+    def __init__(self, kind: Any) -> None:
+        """Raise TypeError if the state type `kind` cannot be stored."""
         self._json = TypedJson[Any](kind)
         self.decode = self._json.decode
         self.fingerprint = fingerprint(kind)
@@ -44,7 +43,7 @@ class StateCodec:
         """Return a state's JSON. Raise StateNotStorable if it would not decode to an exact copy."""
         try:
             data = self._json.encode_unchecked(state)
-            problem = difference(state, self.decode(data), widens_ints=self._widens_ints)
+            problem = difference(state, self.decode(data))
         except JsonMismatch as error:
             problem = str(error)
         if problem:

@@ -13,13 +13,14 @@ from uuid import UUID
 from sqlalchemy import BigInteger, Boolean, Date, DateTime, Dialect, Double, Numeric, Text, TypeDecorator, Uuid
 from sqlalchemy.types import TypeEngine
 
+from moldau.eventstore.projections.current_states.row_json import TYPE_MEMBER, type_name
 from moldau.eventstore.states.optional_state import annotation_of
-from moldau.worker.class_fields import fields_of, is_typed_dict, resolved
+from moldau.worker.class_fields import fields_of, is_pydantic, is_typed_dict, resolved
 
 _RESERVED = ("stream", "version", "state")
 
 
-# The names of the following two classes are part of a table's stored fingerprint.
+# The names of the following three classes are part of a table's stored fingerprint.
 class UtcDateTime(TypeDecorator[datetime]):
     """A time in UTC. SQLite would otherwise drop the offset. A time without a zone is taken to be in UTC."""
 
@@ -49,6 +50,16 @@ class EnumValue(TypeDecorator[Any]):
         return value.value if isinstance(value, Enum) else value
 
 
+class AsText(TypeDecorator[Any]):
+    """The text of a value such as pydantic's `HttpUrl`."""
+
+    impl = Text
+    cache_ok = True
+
+    def process_bind_param(self, value: Any, dialect: Dialect) -> str | None:  # noqa: ARG002
+        return None if value is None else str(value)
+
+
 _SQL_TYPES: dict[type, type[TypeEngine[Any]]] = {
     str: Text,
     bool: Boolean,
@@ -59,6 +70,12 @@ _SQL_TYPES: dict[type, type[TypeEngine[Any]]] = {
     date: Date,
     UUID: Uuid,
 }
+# The SQL types for the formats of strings in a JSON schema. Any other format is text, except that of secrets.
+_SQL_TYPES_BY_FORMAT: dict[str, type[TypeEngine[Any]] | None] = {
+    "date-time": UtcDateTime,
+    "date": Date,
+    "password": None,
+}
 
 
 class FieldColumn(NamedTuple):
@@ -68,9 +85,14 @@ class FieldColumn(NamedTuple):
     field: str
     type: TypeEngine[Any]
     getters: Sequence[Any]
+    names_class: bool = False
 
     def value_in(self, state: Any) -> Any:
         """Return the column's value. It is None if the state is None, or a member of a union that lacks the field."""
+        value = type_name(state) if self.names_class else self._field_in(state)
+        return value.value if isinstance(value, Enum) else value
+
+    def _field_in(self, state: Any) -> Any:
         if isinstance(state, dict):
             return state.get(self.field)
         if hasattr(type(state), self.field):  # A default would hide an AttributeError from inside a property.
@@ -99,6 +121,8 @@ def _column(view: str, classes: Sequence[type], name: str, field: str) -> FieldC
     declared = [_annotations(kind) for kind in classes]
     annotations = [fields[field] for fields in declared if field in fields]
     annotations += map(annotation_of, getters)
+    if not annotations and field == TYPE_MEMBER:
+        return FieldColumn(name, field, Text(), [], names_class=True)
     if not annotations:
         known = ", ".join(sorted({name for fields in declared for name in fields})) or "none"
         raise ValueError(f"projection {view}: the state has no field or property {field!r}. Its fields are: {known}")
@@ -119,26 +143,47 @@ def _annotations(kind: type) -> dict[str, Any]:
     return {field.name: field.annotation for field in fields_of(kind) or ()}
 
 
-def _alternatives(annotation: Any) -> list[Any]:
-    """Return the types that a value with this annotation can have, other than None."""
+def union_members(annotation: Any) -> list[Any]:
+    """Return the members of a union other than None, or a list with the annotation if it is not a union."""
     annotation = resolved(annotation)
     origin = get_origin(annotation)
-    members = get_args(annotation)
     if origin is Annotated:
-        return _alternatives(members[0])
-    if origin is Literal:
-        return [type(value) for value in members if value is not None]
+        return union_members(get_args(annotation)[0])
     if origin in (Union, UnionType):
-        return [kind for member in members for kind in _alternatives(member)]
-    return [] if annotation is NoneType else [origin or annotation]
+        return [kind for member in get_args(annotation) for kind in union_members(member)]
+    return [] if annotation is NoneType else [annotation]
+
+
+def _alternatives(annotation: Any) -> list[Any]:
+    """Return the types that a value with this annotation can have, other than None."""
+    kinds = []
+    for member in union_members(annotation):
+        if get_origin(member) is Literal:
+            kinds += [type(value) for value in get_args(member) if value is not None]
+        else:
+            kinds.append(get_origin(member) or member)
+    return kinds
 
 
 def _sql_type(kinds: Sequence[Any]) -> TypeEngine[Any] | None:
     """Return the SQL type for values of these Python types, or None if they have no common one."""
-    if len(set(kinds)) != 1:
-        return None
-    kind = kinds[0]
-    if isinstance(kind, type) and issubclass(kind, Enum):
+    sql_types = [_sql_type_of(kind) if isinstance(kind, type) else None for kind in kinds]
+    return sql_types[0] if len(set(map(repr, sql_types))) == 1 else None
+
+
+def _sql_type_of(kind: type) -> TypeEngine[Any] | None:
+    """Return the SQL type for the values of one class, or None if there is none."""
+    if issubclass(kind, Enum):
         values = _sql_type([type(member.value) for member in kind])
         return None if values is None else EnumValue(values)
-    return _SQL_TYPES[kind]() if kind in _SQL_TYPES else None
+    for base in kind.__mro__:
+        if base in _SQL_TYPES:
+            return _SQL_TYPES[base]()
+    if not hasattr(kind, "__get_pydantic_core_schema__") or is_pydantic(kind):
+        return None
+    # Classes such as EmailStr and AwareDatetime only validate. Their schema tells which values the field holds.
+    from pydantic import TypeAdapter
+
+    schema = TypeAdapter(kind).json_schema()
+    sql_type = _SQL_TYPES_BY_FORMAT.get(schema.get("format", ""), AsText) if schema.get("type") == "string" else None
+    return None if sql_type is None else sql_type()

@@ -14,7 +14,6 @@ from moldau.eventstore.events.personal import Forgotten
 from moldau.eventstore.projections.handlers import Handlers
 from moldau.eventstore.projections.projection import Projection, require_sqlalchemy
 from moldau.eventstore.records import Recorded
-from moldau.eventstore.states.state_codec import StateCodec
 from moldau.eventstore.states.state_types import personal_markers
 from moldau.eventstore.store import Store
 
@@ -28,13 +27,15 @@ class StateProjection(Projection):
     """A `Projection` that keeps one row for each stream, with the state and version that `Store.load` returns.
 
     It reads one store, and writes to SQLite or PostgreSQL. It removes the rows of deleted streams, and computes a row
-    again when a subject of its events is forgotten. It takes no further handlers.
+    again when a subject of its events is forgotten. If `evolve` rejects the masks, the stream loses its row, and an
+    error is logged. It takes no further handlers.
 
     Args:
-        name: The name of the view and of its table. The view also owns the table NAME_subjects.
+        name: The name of the view and of its table. The view also owns the tables NAME_subjects and NAME_inexact.
         decider: The decider whose `initial` and `evolve` build the states.
         columns: The fields or annotated properties of the state that get an indexed column. To give the columns other
-            names, pass a mapping from column name to field name.
+            names, pass a mapping from column name to field name. Unless the state has such a field, `type` is the name
+            of its class.
         state: The type of the state. The default is the type that the decider declares, for example in the annotations
             of `evolve`, or else the class of its initial state.
         prefix: Only streams whose names start with this text get a row.
@@ -68,7 +69,8 @@ class StateProjection(Projection):
         max_parked: int = 0,
     ) -> None:
         require_sqlalchemy()
-        from moldau.eventstore.projections.current_states.columns import field_columns
+        from moldau.eventstore.projections.current_states.columns import field_columns, union_members
+        from moldau.eventstore.projections.current_states.row_json import RowJson
         from moldau.eventstore.projections.current_states.tables import StateTables
         from moldau.eventstore.projections.current_states.updater import Selection
 
@@ -79,14 +81,14 @@ class StateProjection(Projection):
         self._decider = decider
         self._state = _state_type(name, decider) if state is None else state
         try:
-            codec = StateCodec(self._state, widens_ints=True)
+            codec = RowJson(union_members(self._state))
         except (TypeError, NameError) as error:
             raise TypeError(f"projection {name}: the state's type cannot be stored: {error}") from None
         self._selection = Selection(prefix, created_by)
         self._columns = field_columns(name, self._state, columns)
         self._state_tables = StateTables(name, codec, self._columns)
         self.table: Table = self._state_tables.states
-        super().__init__(name, [self.table, self._state_tables.subjects], version=version, max_parked=max_parked)
+        super().__init__(name, self._state_tables.all, version=version, max_parked=max_parked)
 
     def apply(self, database: Connection, events: Sequence[Recorded]) -> None:  # noqa: ARG002
         """Reject the call, because this projection needs a store. In a test, use `given` instead.

@@ -6,7 +6,7 @@ CREATE TABLE moldau_projection_lineage (
 	lineage TEXT NOT NULL,
 	PRIMARY KEY (name, version)
 );
-INSERT INTO "moldau_projection_lineage" VALUES('sheets',1,'a20beb973ec24841b3e526dfc97c48b3','{"sources":{"00000000000000000000000000000000":{"topic":"shop","place":"1@00000000000000000000000000000000~0.e8b7be43771e3df3","began":{"0":1},"applied":{"signed":{"signed":{"0":0}}},"settled":{"0":1},"recent":{"0":[1,"ee57"]},"code":{"table sheets":"2ddc3b706277","table sheets_subjects":"7956f56687ac","initial":"c46ec6f42c9a","evolve":"c209b9483429","state type":"c46ec6f42c9a","columns":"fb789edbc301","choice of streams":"690eba4fcbbc","personal fields":"b9d5d9922a52"}}}}');
+INSERT INTO "moldau_projection_lineage" VALUES('sheets',1,'da06b8bb3355400dbdb627d36fe0020f','{"sources":{"00000000000000000000000000000000":{"topic":"shop","place":"1@00000000000000000000000000000000~0.e8b7be43771e3df3","began":{"0":1},"applied":{"signed":{"signed":{"0":0}}},"settled":{"0":1},"recent":{"0":[1,"ee57"]},"code":{"table sheets":"2ddc3b706277","table sheets_subjects":"7956f56687ac","table sheets_inexact":"326c55489a3d","initial":"c46ec6f42c9a","evolve":"c209b9483429","state type":"c46ec6f42c9a","columns":"fb789edbc301","choice of streams":"690eba4fcbbc","personal fields":"b9d5d9922a52"}}}}');
 CREATE TABLE moldau_projection_versions (
 	name VARCHAR(200) NOT NULL,
 	version INTEGER NOT NULL,
@@ -15,7 +15,7 @@ CREATE TABLE moldau_projection_versions (
 	position TEXT,
 	PRIMARY KEY (name, version)
 );
-INSERT INTO "moldau_projection_versions" VALUES('sheets',1,'["sheets", "sheets_subjects"]',NULL,NULL);
+INSERT INTO "moldau_projection_versions" VALUES('sheets',1,'["sheets", "sheets_subjects", "sheets_inexact"]',NULL,NULL);
 CREATE TABLE moldau_projections (
 	name VARCHAR(200) NOT NULL,
 	topic VARCHAR(40) NOT NULL,
@@ -31,6 +31,10 @@ CREATE TABLE sheets (
 	PRIMARY KEY (stream)
 );
 INSERT INTO "sheets" VALUES('a',1,'{"entries":["Ann"],"last":"Ann"}','Ann');
+CREATE TABLE sheets_inexact (
+	stream TEXT NOT NULL,
+	PRIMARY KEY (stream)
+);
 CREATE TABLE sheets_subjects (
 	stream TEXT NOT NULL,
 	subject TEXT NOT NULL,

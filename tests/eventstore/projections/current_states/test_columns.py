@@ -106,12 +106,29 @@ def test_a_state_may_be_none(kind: Any) -> None:
     ]
 
 
-def test_a_state_that_would_change_stops_the_view() -> None:
-    state = Plain(1)
-    state.undeclared = 2
-    view = StateProjection("totals", constant(state))
-    with pytest.raises(StoreError, match=r"stream 'a'.*state\.undeclared"):
+def test_a_state_without_a_json_form_stops_the_view() -> None:
+    view = StateProjection("totals", constant(Plain(range(1))))
+    with pytest.raises(StoreError, match=r"stream 'a'.*register_codec"):
         given(view, stream("a", Paid(5))).rows(view.table)
+
+
+class Sku(str):
+    __slots__ = ()
+
+
+class Contact(pydantic.BaseModel, arbitrary_types_allowed=True):
+    site: pydantic.HttpUrl = pydantic.HttpUrl("https://example.com/")
+    seen: pydantic.AwareDatetime = datetime(2030, 1, 1, tzinfo=UTC)
+    born: pydantic.PastDate = date(2000, 1, 1)
+    sku: Sku = Sku("tea")
+    status: str = Status.OPEN
+    password: pydantic.SecretStr | None = None
+
+
+def test_validating_classes_and_subclasses_can_be_columns() -> None:
+    values = {"site": "https://example.com/", "seen": Contact().seen, "born": Contact().born, "status": "open"}
+    view = StateProjection("contacts", constant(Contact()), columns=[*values, "sku"])
+    given(view, stream("a", Paid(5))).then_rows(view.table, values | {"sku": "tea"})
 
 
 @pytest.mark.parametrize(
@@ -120,6 +137,7 @@ def test_a_state_that_would_change_stops_the_view() -> None:
         (Plain(1), {"columns": ["sum"]}, "no field or property 'sum'. Its fields are: total"),
         (Ticket(), {"columns": ["state"]}, "columns={'current_state': 'state'}"),
         (Ticket(), {"columns": ["tags"]}, "'tags' cannot be a column"),
+        (Contact(), {"columns": ["password"]}, "'password' cannot be a column"),
         (Ticket(), {"columns": {"count": len}}, "add a property"),
         (Ticket(), {"created_by": [Paid]}, "an event class, or a union"),
         (None, {}, "the state's type is unknown"),
