@@ -34,8 +34,6 @@ _DEFAULT_PORTS = {
 }
 _LISTENER = re.compile(r"(?:([\w-]+)://)?(?:(\[[^\]]+\]|[^:/\s]*):)?([0-9]{1,5})/?")
 _PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
-_UVICORN_GRACE = "UVICORN_TIMEOUT_GRACEFUL_SHUTDOWN"
-_WATCH_GRACE_S = "3"
 _LOGIN_PREFIXES = ("sasl.", "ssl.", "security.")
 
 
@@ -121,8 +119,6 @@ class _Wiring:
             return replace(spec, values=values, listener=listeners, url=self._bootstrap)
         if section.kind is PartKind.SERVICES:
             environment = {**({"MOLDAU_ONCE": "1"} if self._once else {}), **section.environment}
-            if self._watch:  # Otherwise, one browser tab with an event stream keeps uvicorn from restarting.
-                environment.setdefault(_UVICORN_GRACE, os.environ.get(_UVICORN_GRACE, _WATCH_GRACE_S))
             url = self._service_address(f"{section.name}.listener", values.pop("listener", ""))
             return replace(spec, values=values, url=url, command=list(section.command), environment=environment)
         listener, url = self._http_listener(section, values)

@@ -149,18 +149,10 @@ def test_each_part_gets_the_addresses_of_the_others(ports):
     assert wire(platform.file, ports).specs == platform.specs, "a reload keeps the ports"
 
 
-def test_watched_services_do_not_wait_long_for_open_responses(ports, monkeypatch):
-    name = "UVICORN_TIMEOUT_GRACEFUL_SHUTDOWN"
-    file = parsed(BROKER + f'[services.a]\ncommand = "x"\n[services.b]\ncommand = "x"\nenv = {{ {name} = "20" }}')
-
-    def timeouts():
-        specs = wire(file, ports, watch=True).specs
-        return [specs[service].environment[name] for service in ("services.a", "services.b")]
-
-    monkeypatch.delenv(name, raising=False)
-    assert timeouts() == ["3", "20"]
-    monkeypatch.setenv(name, "9")
-    assert timeouts() == ["9", "20"]
+def test_watching_does_not_change_how_a_service_treats_its_requests(ports):
+    file = parsed(BROKER + '[services.a]\ncommand = "x"')
+    watched = wire(file, ports, watch=True).specs["services.a"]
+    assert watched.environment == wire(file, ports).specs["services.a"].environment
 
 
 def test_the_default_platform_has_all_servers_and_uses_the_xdg_folders(monkeypatch, tmp_path):

@@ -21,6 +21,10 @@ from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 _RESTARTS_BEFORE_READY = 3
 _PORT_POLL_S = 0.1
 _STABLE_S = 10.0  # the restart delay is reset after a process has run this long
+_OPEN_RESPONSES = (
+    ". If it waits for an endless response, such as an event stream, limit that wait, for example with uvicorn's "
+    "--timeout-graceful-shutdown"
+)
 
 
 class PartState(StrEnum):
@@ -122,7 +126,8 @@ class SupervisedPart(ProcessSupervisor):
         was_running = self.process.exit_code is None
         is_orderly = await self.stop(self._config.stop_timeout_ms / 1000)
         if not is_orderly:
-            self._note(f"warning: {self.spec.name} did not stop within stop.timeout.ms and was killed")
+            advice = _OPEN_RESPONSES if self.spec.kind is PartKind.SERVICES else ""
+            self._note(f"warning: {self.spec.name} did not stop within stop.timeout.ms and was killed{advice}")
         elif was_running and self.spec.kind is PartKind.BROKER and (self.process.exit_code or 0) > 0:
             is_orderly = False  # the broker may have failed to flush its logs
             self._note(f"warning: {self.spec.name} did not stop cleanly: {self.process.describe_exit()}")
