@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import Any
 
 from moldau.client.trace_headers import BAGGAGE, TRACE_HEADERS, is_sampled, trace_id_of
+from moldau.worker.span_flush import BoundedFlush
 
 LINKS_SETTING = "OTEL_SPAN_LINK_COUNT_LIMIT"
 LINKS_MAX = 128  # OpenTelemetry's default
@@ -150,9 +151,9 @@ class Tracer:
         return self.opentelemetry_tracer.start_span(name, context, kind, named, links)
 
     def close(self) -> None:
-        """Export the remaining spans. The provider stays open, because the whole process shares it."""
+        """Export the remaining spans within a time limit. The provider stays open, because the process shares it."""
         if flush := getattr(self._provider, "force_flush", None):  # only the SDK's providers have this method
-            flush()
+            BoundedFlush(flush).run()
 
 
 def _carrier(trace: str) -> dict[str, str]:

@@ -6,6 +6,7 @@ no OpenTelemetry package is imported, and the tracer is None.
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
 import sys
@@ -15,6 +16,7 @@ from typing import Any
 
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.extras import install_command
+from moldau.worker.span_flush import BoundedFlush, flush_timeout_s
 from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.tracing")
@@ -49,6 +51,7 @@ def tracer_from_environment(service: str, environment: Mapping[str, str] = os.en
     names = _exporter_names(environment)
     if _is_disabled(environment) or "none" in names:
         return None
+    flush_timeout_s()  # Reject an invalid value now, and not when the part stops.
     has_endpoint = bool(_otlp_setting(environment, "ENDPOINT"))
     with _creating:
         tracer = ambient_tracer()
@@ -69,7 +72,7 @@ def tracer_from_environment(service: str, environment: Mapping[str, str] = os.en
 
 
 def _install_provider(service: str, exporters: list[Any]) -> None:
-    """Set the global provider, which then also gets the spans of the user's code. The SDK flushes it at exit."""
+    """Set the global provider, which then also gets the spans of the user's code. It is flushed at exit."""
     if not exporters:
         return
     from opentelemetry import trace
@@ -80,7 +83,8 @@ def _install_provider(service: str, exporters: list[Any]) -> None:
     resource = Resource.create()
     if str(resource.attributes[SERVICE_NAME]).startswith("unknown_service"):
         resource = resource.merge(Resource({SERVICE_NAME: service}))
-    provider = TracerProvider(resource=resource)
+    provider = TracerProvider(resource=resource, shutdown_on_exit=False)
+    atexit.register(BoundedFlush(provider.shutdown).run)
     for exporter in exporters:
         provider.add_span_processor(BatchSpanProcessor(exporter))
     trace.set_tracer_provider(provider)

@@ -2,6 +2,7 @@
 
 import importlib.metadata
 import os
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -111,6 +112,35 @@ def test_a_missing_exporter_is_reported_and_does_not_stop_the_job(start, exporte
 def test_a_value_that_the_sdk_rejects_is_a_config_error(start):
     with pytest.raises(ConfigError, match="OTEL_SPAN_LINK_COUNT_LIMIT"):
         start(f"{ENDPOINT} OTEL_SPAN_LINK_COUNT_LIMIT=many")
+
+
+def test_an_invalid_flush_timeout_is_rejected_at_the_start(start):
+    with pytest.raises(ConfigError, match="MOLDAU_TRACE_FLUSH_TIMEOUT_MS"):
+        start(f"{ENDPOINT} MOLDAU_TRACE_FLUSH_TIMEOUT_MS=5s")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
+def test_a_collector_that_never_responds_does_not_keep_a_part_running(protocol):
+    program = """
+from moldau.worker.tracing_setup import tracer_from_environment
+tracer = tracer_from_environment("shop")
+for _ in range(2000):
+    tracer.opentelemetry_tracer.start_span("ours").end()
+tracer.close()
+"""
+    with socket.create_server(("127.0.0.1", 0)) as collector:
+        variables = {
+            "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{collector.getsockname()[1]}",
+            "OTEL_EXPORTER_OTLP_PROTOCOL": protocol,
+            "OTEL_EXPORTER_OTLP_TIMEOUT": "600",
+            "MOLDAU_TRACE_FLUSH_TIMEOUT_MS": "100",
+            "no_grpc_proxy": "127.0.0.1",
+            "no_proxy": "127.0.0.1",
+        }
+        command = [sys.executable, "-c", program]
+        done = subprocess.run(command, env=os.environ | variables, timeout=60, check=True, capture_output=True)
+    assert done.stderr.count(b"not exported within 0.1 s") == 2
 
 
 @pytest.mark.slow
