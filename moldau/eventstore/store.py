@@ -36,6 +36,7 @@ from moldau.eventstore.writing.deletion import delete_stream
 from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.stream_writer import StreamWriter
 from moldau.eventstore.writing.transaction_runner import TransactionFunction, TransactionRun, require_no_transaction
+from moldau.worker.log_setup import set_up_library_fallback
 from moldau.worker.tracing import Tracer
 from moldau.worker.tracing_setup import ambient_tracer
 
@@ -201,6 +202,7 @@ class Store:
             raise
         self._start_empty()
         parts.tracer = parts.tracer or ambient_tracer()
+        set_up_library_fallback()
         parts.is_open = True
         return self
 

@@ -6,10 +6,12 @@ on the root logger would turn a later `logging.basicConfig` into a no-op.
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import re
 import sys
+from contextlib import suppress
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_format import FORMATS, LEVELS, MOLDAU_LOGGER, ConsoleFormatter, JsonFormatter
@@ -20,6 +22,9 @@ LEVEL_VARIABLE = "MOLDAU_LOG_LEVEL"
 
 _TRACE_ATTRIBUTE = "moldau_traceparent"
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?P<trace_id>[0-9a-f]{32})-(?P<span_id>[0-9a-f]{16})-")
+# The attributes of a log record that do not come from `extra`. Formatters add the last two.
+_STANDARD_ATTRIBUTES = frozenset([*vars(logging.makeLogRecord({})), _TRACE_ATTRIBUTE, "message", "asctime"])
+_OWN_MEMBERS = frozenset(["time", "level", "logger", "error", "stack", "trace_id", "span_id", "part"])
 
 
 def chosen_format() -> str:
@@ -36,6 +41,16 @@ def set_up_fallback() -> None:
     is_pythons = current is not None and current.level == logging.WARNING and current.formatter is None
     if is_pythons or isinstance(current, _PartHandler):
         logging.lastResort = _PartHandler(chosen_format(), _chosen_level())
+
+
+def set_up_library_fallback() -> None:
+    """Format the unhandled records of the user's own program, but only if the environment names a valid format.
+
+    A service of `moldau up` would otherwise print its errors without a level.
+    """
+    with suppress(ConfigError):
+        if chosen_format():
+            set_up_fallback()
 
 
 def set_up_logging(*informative: str) -> None:
@@ -94,13 +109,36 @@ class _PartHandler(logging.Handler):
 
 
 class _TracedJsonFormatter(JsonFormatter):
-    """Adds the ids of the current OpenTelemetry span, or those from `in_trace`, to each line."""
+    """Adds the values of `extra` and the ids of the trace to each line."""
 
     def context(self, record: logging.LogRecord) -> dict[str, object]:
-        if match := _TRACEPARENT.match(getattr(record, _TRACE_ATTRIBUTE, "")):
-            return dict(match.groupdict())
-        current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
-        if current_span is None:
-            return {}
-        span = current_span().get_span_context()
-        return {"trace_id": f"{span.trace_id:032x}", "span_id": f"{span.span_id:016x}"} if span.is_valid else {}
+        return _trace_ids(record) | _extra_members(record)
+
+
+def _trace_ids(record: logging.LogRecord) -> dict[str, object]:
+    """Return the ids from `in_trace`, or else those of the current OpenTelemetry span."""
+    if match := _TRACEPARENT.match(getattr(record, _TRACE_ATTRIBUTE, "")):
+        return dict(match.groupdict())
+    current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+    if current_span is None:
+        return {}
+    span = current_span().get_span_context()
+    return {"trace_id": f"{span.trace_id:032x}", "span_id": f"{span.span_id:016x}"} if span.is_valid else {}
+
+
+def _extra_members(record: logging.LogRecord) -> dict[str, object]:
+    """Return the values of a record's `extra`. A name that the format uses itself gets the prefix `extra_`."""
+    members = {}
+    for key, value in vars(record).items():
+        name = str(key)
+        if name not in _STANDARD_ATTRIBUTES and not name.startswith("_"):
+            members[f"extra_{name}" if name in _OWN_MEMBERS else name] = _as_json_value(value)
+    return members
+
+
+def _as_json_value(value: object) -> object:
+    """Return a value in which everything without a JSON form is replaced with its text."""
+    try:
+        return json.loads(json.dumps(value, default=str, allow_nan=False))
+    except (TypeError, ValueError, RecursionError):
+        return str(value)

@@ -3,6 +3,8 @@
 import json
 import logging
 import re
+import sys
+from decimal import Decimal
 
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
@@ -11,7 +13,7 @@ from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
 from moldau.core.base.errors import ConfigError
 from moldau.worker.command_messages import as_log_line, as_plain_lines
-from moldau.worker.log_setup import set_up_logging
+from moldau.worker.log_setup import set_up_library_fallback, set_up_logging
 
 
 @pytest.fixture
@@ -76,6 +78,26 @@ def test_json_has_the_current_span_and_survives_the_root_functions(fresh, capsys
     assert list(outside) == ["time", "level", "logger", "message"]
 
 
+def test_json_has_the_extra_values(fresh, capsys):
+    fresh("json")
+    set_up_logging()
+    extra = {"order": 7, "prices": [Decimal("1.10")], "level": "gold", "ratio": float("nan")}
+    logging.getLogger("shop").warning("late", extra=extra)
+    line = json.loads(capsys.readouterr().err)
+    assert (line["level"], line["extra_level"]) == ("WARN", "gold")
+    assert (line["order"], line["prices"], line["ratio"]) == (7, ["1.10"], "nan")
+
+
+@pytest.mark.parametrize(("form", "start"), [("json", "{"), ("", "failed"), ("xml", "failed")])
+def test_a_users_program_gets_the_format_only_on_request(fresh, capsys, monkeypatch, form, start):
+    fresh(form)
+    monkeypatch.setattr(logging, "lastResort", logging.StreamHandler())
+    logging.lastResort.setLevel(logging.WARNING)
+    set_up_library_fallback()
+    logging.getLogger("shop").error("failed")
+    assert capsys.readouterr().err.startswith(start)
+
+
 @pytest.mark.parametrize(("form", "level"), [("xml", ""), ("", "loud")])
 def test_an_unknown_value_is_rejected(fresh, form, level):
     fresh(form, level)
@@ -100,13 +122,17 @@ def test_the_file_source_parses_the_log(fresh, capsys, tmp_path, form):
         raise ValueError("no address\nin the order")
     except ValueError:
         logging.getLogger("shop").warning("cannot send", exc_info=True)
+    logging.getLogger("shop").warning("two\nlines")
+    print("shop.py:3: UserWarning: old\n  warnings.warn(text)", file=sys.stderr)
     log = tmp_path / "part.log"
     log.write_text(f"{capsys.readouterr().err}{as_log_line('error: stopped', form)}\n")
-    source = FileSource("c", {"file": str(log), "topic": "t", "parser": "auto", "multiline.rules": "python"})
+    source = FileSource("c", {"file": str(log), "topic": "t", "parser": "auto", "multiline.rules": "moldau"})
     source.once = True
     topics = MemoryTopics()
     topics.run(source)
-    failure, end = (record.value for record in topics.records)
+    failure, two_lines, warning, end = (record.value for record in topics.records)
+    assert two_lines["message"].endswith("two\nlines")
+    assert warning["message"].endswith("old\n  warnings.warn(text)")
     assert (failure["severity"], failure["logger"]) == ("warning", "shop")
     assert failure["error" if form == "json" else "message"].endswith("ValueError: no address\nin the order")
     assert (end["severity"], end["logger"]) == ("error", "moldau.cli")

@@ -5,7 +5,6 @@ A part is a process that `moldau up` runs, such as the broker. Each line is pref
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import threading
@@ -13,7 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 
-from moldau.worker.command_messages import as_log_line, as_plain_lines, json_fields
+from moldau.worker.command_messages import as_plain_lines
 
 LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
@@ -58,7 +57,10 @@ class LogOutput:
 
     def write(self, part: str, lines: Sequence[str]) -> None:
         """Queue output lines of the process `part`. Lines that do not fit into the buffer are skipped and counted."""
-        shown = self._part_lines(part, lines)
+        shown = [line for line in displayed_lines(lines) if not (self._is_brief and is_routine(part, line))]
+        self._queue([f"{part:<{self._width}} | {line}" for line in shown])
+
+    def _queue(self, shown: Sequence[str]) -> None:
         with self._changed:
             room = max(0, LINES_MAX - len(self._lines))
             self._skipped += len(shown[room:])
@@ -76,10 +78,6 @@ class LogOutput:
             self._is_closed = True
             self._changed.notify()
         self._thread.join(_FLUSH_S)
-
-    def _part_lines(self, part: str, lines: Sequence[str]) -> list[str]:
-        shown = [line for line in displayed_lines(lines) if not (self._is_brief and is_routine(part, line))]
-        return [f"{part:<{self._width}} | {line}" for line in shown]
 
     def _own_line(self, text: str) -> str:
         return text
@@ -103,22 +101,3 @@ class LogOutput:
             with suppress(OSError):  # ignore a closed pipe; the lines are still in the log files
                 while data:
                     data = data[os.write(_STANDARD_OUTPUT, data) :]
-
-
-class JsonLogOutput(LogOutput):
-    """Writes every line as a JSON object with the member `part`, for a log collector."""
-
-    def _part_lines(self, part: str, lines: Sequence[str]) -> list[str]:
-        return [_json_line(part, line) for line in lines if line]
-
-    def _own_line(self, text: str) -> str:
-        return _json_line("up", text)
-
-
-def _json_line(part: str, line: str) -> str:
-    """Add the part's name to a JSON object. Any other line becomes the message of a new object."""
-    fields = json_fields(line)
-    if not fields or "part" in fields:
-        line = as_log_line(line, "json", logger="output")
-    # Insert the member as text, because encoding the object again could round its numbers.
-    return f'{{"part": {json.dumps(part)}, {line[1:]}'

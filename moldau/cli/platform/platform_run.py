@@ -15,7 +15,7 @@ from moldau.cli.common.readiness import notify_ready, service_manager
 from moldau.cli.platform.control_server import ControlServer
 from moldau.cli.platform.health_export import HealthExporter, pause_s
 from moldau.cli.platform.health_watch import watch_health
-from moldau.cli.platform.log_output import JsonLogOutput, LogOutput
+from moldau.cli.platform.log_output import LogOutput
 from moldau.cli.platform.once import run_once
 from moldau.cli.platform.parts.supervised_part import PartState
 from moldau.cli.platform.state_dir import StateDirectory
@@ -53,7 +53,7 @@ class PlatformRun:
         watched: tuple[Path, Callable[[], WiredPlatform]] | None,
     ) -> None:
         self._view = view
-        output_class = JsonLogOutput if platform.file.config.log_format == "json" else LogOutput
+        output_class = _output_class(platform.file.config.log_format)
         self._output = view or output_class([OWN_NAME, *platform.specs], is_brief=once)
         self._supervisor = PlatformSupervisor(platform, state, self._output)
         self._control = ControlServer(self._supervisor)
@@ -215,3 +215,12 @@ async def _until_first_ends(jobs: Sequence[Coroutine[Any, Any, None]]) -> None:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _output_class(log_format: str) -> type[LogOutput]:
+    """Return the class that prints the output. The parsers for JSON output are imported only when they are needed."""
+    if log_format != "json":
+        return LogOutput
+    from moldau.cli.platform.json_output import JsonLogOutput
+
+    return JsonLogOutput

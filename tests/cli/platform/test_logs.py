@@ -25,6 +25,7 @@ if __name__ == "__main__":
     from opentelemetry.sdk.trace import TracerProvider
     trace.set_tracer_provider(TracerProvider())
     store.append("order-1", [Placed()])
+    logging.getLogger("shop").error("late")
 """
 PLATFORM = """
 broker.listener = 0
@@ -56,6 +57,8 @@ def test_every_line_of_the_output_is_json(tmp_path):
     lines = [json.loads(line) for line in (done.stdout + done.stderr).splitlines()]
     own = {(line["logger"], line["message"]) for line in lines if line.get("part") == "subscriptions.mails"}
     assert own >= {("shop", "sending"), ("output", "printed")}
+    service = [(line["level"], line["message"]) for line in lines if line.get("part") == "services.order"]
+    assert service == [("ERROR", "late")]
     assert any("broker" in line for line in lines)
     failed, parked = (line for line in lines if line["logger"] == "moldau.eventstore" and "order-1" in line["message"])
     assert failed["trace_id"] == parked["trace_id"]

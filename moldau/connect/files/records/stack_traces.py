@@ -30,6 +30,8 @@ _GOROUTINE = r"goroutine \d+ .*\[.*\]:$|runtime stack:$"
 _GO_FRAME = r"\t|created by \S|[\w./*()\[\]{}%·,-]+\(.*\)$|\.\.\.(?:additional|\d+) frames elided|\[originating from "
 _GO_END = r"exit status \d+$|(?:r\w{1,2}|[cfg]s|rflags|lr|sp|pc|fault) +0x[0-9a-f]+$|-----$"
 _HAS_TIME = re.compile(r".{0,80}?\d:\d\d:\d\d")
+PYTHON_WARNING = re.compile(r"\S.*?:\d+: \w*Warning: ")  # the first line that the module `warnings` prints
+_MOLDAU_HEADER = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} [A-Z]+ \S+: "
 _STRUCTURED = re.compile(r'\{"|[\w.@-]++=')
 
 # The transitions of each language: (current states, pattern for the line's start, next state). The first match wins.
@@ -72,6 +74,13 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     ],
     "postgresql": [((TEXT,), r"\t", TEXT)],
 }
+# In Moldau's own logs, any message may have several lines, even without a traceback.
+_CONTINUATIONS["moldau"] = [
+    *_CONTINUATIONS["python"],
+    (("moldau_message",), _TRACEBACK, "python"),
+    (("moldau_message",), _GROUP, "python_end"),
+    (("python_warning",), r"  \S", TEXT),
+]
 # Patterns for a record's first line, each with the state in which the record then starts. A first line is also tested
 # against the transitions from the state TEXT.
 _BEGINNINGS = {
@@ -81,6 +90,11 @@ _BEGINNINGS = {
     "go": [(rf"{GO_CRASH}|SIG[A-Z]+: ", "go_panic")],
     "postgresql": [],
 }
+_BEGINNINGS["moldau"] = [
+    *_BEGINNINGS["python"],
+    (_MOLDAU_HEADER, "moldau_message"),
+    (PYTHON_WARNING.pattern, "python_warning"),
+]
 LANGUAGES = tuple(_CONTINUATIONS)
 
 
@@ -138,6 +152,8 @@ class StackTraces:
         """
         if (after := self._steps[state].of(line)) is not None or state == TEXT:
             return after
+        if state == "moldau_message":
+            return None if _is_log_line(line[:_MATCHED]) or self.first(line) == "python_warning" else state
         is_in_message = state in ("message", "python_message") or (
             state == "python_end" and _HAS_TIME.match(first_line)
         )
