@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
+from collections.abc import Hashable
 
 from moldau.core.base.log_limiter import LogLimiter
 
@@ -18,7 +19,11 @@ class EventCounters:
         self._counts = counts
         self._warnings = LogLimiter(logger, interval_ms=60_000)
 
-    def report(self, event: str, what: str, number: int = 1) -> None:
-        """Count an event. It is logged at most once a minute, so that senders cannot flood the log."""
+    def report(self, event: str, what: str, number: int = 1, *, cause: Hashable = None) -> None:
+        """Count an event, and log it at most once a minute for each `cause`.
+
+        A cause is one of a few constants, such as a status, so that senders cannot flood the log. It keeps one sender's
+        constant failure from hiding the advice for another sender.
+        """
         self._counts[event] += number
-        self._warnings.warn("%s: %s (%s: %d so far)", self._name, what, event, self._counts[event], key=event)
+        self._warnings.warn("%s: %s (%s: %d so far)", self._name, what, event, self._counts[event], key=(event, cause))

@@ -31,7 +31,7 @@ async def read_opening(server: Server, connection: Connection) -> bytes | None:
         why = "the sender uses TLS; give it an http:// endpoint, or use grpcs:// in `listeners`"
     else:
         why = "this port expects gRPC; set OTEL_EXPORTER_OTLP_PROTOCOL=grpc, or send to an http:// listener"
-    server.report("rejected_requests", f"{connection.sender} is rejected: {why}")
+    server.report("rejected_requests", f"{connection.sender} is rejected: {why}", cause=why)
     # Status 400 would tell the sender that its records are invalid.
     # The advice is also in the status line, because many exporters log nothing else.
     await connection.write(f"HTTP/1.1 426 {why}\r\nconnection: close\r\n\r\n{why}\n".encode())

@@ -126,7 +126,7 @@ class HttpProtocol:
             status, headers = status_of(error), getattr(error, "headers", ())
             why = "it is not a valid HTTP/1.1 request" if isinstance(error, h11.RemoteProtocolError) else str(error)
             event = "deferred_requests" if status in (429, 503) else "rejected_requests"
-            server.report(event, f"a request of {connection.sender} gets status {status}: {why}")
+            server.report(event, f"a request of {connection.sender} gets status {status}: {why}", cause=status)
             media_type, body = self.format.failure(request, why)
             if isinstance(head, h11.Request) and head.method == b"HEAD":
                 body = b""

@@ -104,7 +104,8 @@ class GrpcProtocol:
         except (Rejected, Malformed) as error:
             code = _CODES[status_of(error)]
             event = "deferred_requests" if code is grpc.StatusCode.UNAVAILABLE else "rejected_requests"
-            on_loop(relay.server.report, event, f"a gRPC call of {relay.connection.sender} fails: {error}")
+            what = f"a gRPC call of {relay.connection.sender} fails: {error}"
+            on_loop(partial(relay.server.report, event, what, cause=code))
             context.set_code(code)
             context.set_details(str(error))
             return b""

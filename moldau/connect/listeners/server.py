@@ -334,7 +334,7 @@ class Server(TaskResource):
         except TimeoutError as error:
             self.report("timed_out_connections", f"{connection.sender} is disconnected: {error}")
         except PickleReceived:
-            self.report("rejected_requests", f"{connection.sender} is disconnected: {PICKLE_ADVICE}")
+            self.report("rejected_requests", f"{connection.sender} is disconnected: {PICKLE_ADVICE}", cause="pickle")
         except ssl.SSLEOFError:
             pass  # This is not an error. Health checks often connect and then close without a handshake.
         except (ssl.SSLError, ConfigError) as error:

@@ -73,7 +73,7 @@ class SyslogSource(ListenerSource):
         """Convert UDP datagrams to syslog messages, and report truncated messages and pickles."""
         texts = list(filterfalse(PICKLE.match, datagrams))
         if pickles := len(datagrams) - len(texts):
-            server.report("rejected_requests", f"a datagram is rejected: {PICKLE_ADVICE}", pickles)
+            server.report("rejected_requests", f"a datagram is rejected: {PICKLE_ADVICE}", pickles, cause="pickle")
         framer = SyslogFramer(self.message_bytes)
         messages = framer.datagrams(texts)
         self._report_truncated(server, framer)

@@ -134,3 +134,18 @@ def test_the_wrong_protocol_is_named(caplog: pytest.LogCaptureFixture) -> None:
     with listening(OtlpSource, "http") as listener, exporting(listener.port) as export:
         assert failure_of(export, request_of("x")).startswith("UNAVAILABLE")
     assert "expects HTTP/1.1, not gRPC" in caplog.text
+
+
+def test_rejected_traces_do_not_hide_the_advice_for_other_senders(caplog: pytest.LogCaptureFixture) -> None:
+    with listening(OtlpSource, "grpc") as listener:
+        with exporting(listener.port, "/opentelemetry.proto.collector.trace.v1.TraceService/Export") as export:
+            for _ in range(2):
+                failure_of(export, b"")
+        with exporting(listener.port) as export:
+            failure_of(export, b"\xff")
+        listener.post(b"{}", path="/v1/logs")
+        # An SDK uses TLS if its endpoint has no scheme.
+        with grpc.secure_channel(f"127.0.0.1:{listener.port}", grpc.ssl_channel_credentials()) as channel:
+            failure_of(channel.unary_unary(GRPC_EXPORT_METHOD), b"")
+    phrases = ("only logs", "a gRPC call", "expects gRPC", "the sender uses TLS")
+    assert [caplog.text.count(phrase) for phrase in phrases] == [1, 2, 1, 1]
