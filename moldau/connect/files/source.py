@@ -25,7 +25,7 @@ from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.following.follow_context import FORGET_MS, FollowOptions, Notices
 from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.generations import ReadHistory
-from moldau.connect.files.gzip_files import INCOMPLETE
+from moldau.connect.files.gzip_files import GZIP, INCOMPLETE
 from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
 from moldau.connect.files.offsets import printable
 from moldau.connect.files.positions import LineBlock
@@ -88,10 +88,10 @@ _INVALID_BYTES = (
     "%s: %s is not valid %s at byte %d, so invalid bytes are escaped, as in \\xfc. Set `encoding` to the file's "
     "encoding, such as windows-1252. Further cases are counted in encoding_errors."
 )
-_LEFT_OUT_ADVICE = {
-    "binary": "; if it is UTF-16 without a byte order mark, set `encoding` to UTF-16LE or UTF-16BE",
-    "compressed": "; to import a .gz file, name it in `file` of a connector that does not follow its log",
-}
+_CONTAINER_NOT_UTF8 = (
+    "%s: a line of %s is not valid UTF-8, so invalid bytes are escaped, as in \\xfc. Make the program write "
+    "UTF-8, for example with LANG=C.UTF-8. Further cases are counted in encoding_errors."
+)
 _MISSING_ADVICE = "correct `file`, or end it with * if the file is optional. Restart the task to read a new directory"
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
@@ -268,6 +268,7 @@ class FileSource(FileSettings, SourceConnector):
                 JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms, self.line_max_bytes),
                 self.counts,
                 self._note_too_long,
+                self._note_not_utf8,
             )
         elif self.begins is not None:
             self._events = MultilineAssembler(*limits, begins=self._is_first_line, has_ended=self._has_ended)
@@ -318,7 +319,7 @@ class FileSource(FileSettings, SourceConnector):
                     self._headers.of(block)
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
         wanted = [block for block in blocks if not block.is_skipped]
-        if self.container_format is None:  # A container runtime may split a line within a character.
+        if self.container_format is None:  # A container's lines are checked after their parts are joined.
             self._check_encoding(wanted)
         if self._joiner is None:
             self._queue_lines(wanted, now_ms)
@@ -355,6 +356,11 @@ class FileSource(FileSettings, SourceConnector):
             if (offset := block.first_invalid_byte()) is not None:
                 self.counts["encoding_errors"] += 1
                 self._warn_once(_INVALID_BYTES, block.key, block.encoding.upper(), offset)
+
+    def _note_not_utf8(self, path: str) -> None:
+        """Count a container's line that has invalid bytes, and warn of its file."""
+        self.counts["encoding_errors"] += 1
+        self._warn_once(_CONTAINER_NOT_UTF8, path)
 
     def _pace(self, follower: FileFollower, cost_s: float) -> None:
         """Schedule the next scan according to `cost_s`, the CPU time of the last read.
@@ -451,7 +457,7 @@ class FileSource(FileSettings, SourceConnector):
                 reason = notices.left_out[path]
                 # Importing a log's own rotation would repeat its lines, so that is never advised.
                 is_rotation = original_path(path) != path and path not in self._named
-                advice = "" if is_rotation else _LEFT_OUT_ADVICE.get(reason, "")
+                advice = "" if is_rotation else _left_out_advice(path, reason)
                 logger.warning("%s: %s is not read: %s%s", self.name, printable(path), reason, advice)
 
     @property
@@ -512,3 +518,14 @@ def _exclude_pattern(pattern: str) -> str:
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
+
+
+def _left_out_advice(path: str, reason: str) -> str:
+    """Return how a file that is not read could be read, as the end of a warning, or an empty string."""
+    if reason == "binary":
+        return "; if it is UTF-16 without a byte order mark, set `encoding` to UTF-16LE or UTF-16BE"
+    if reason != "compressed":
+        return ""
+    if not path.endswith(GZIP):
+        return "; decompress it, or exclude it with `file.exclude`"
+    return "; to import a .gz file, name it in `file` of a connector that does not follow its log"

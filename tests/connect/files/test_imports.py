@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import lzma
 import os
 from contextlib import closing
 from pathlib import Path
@@ -47,6 +48,20 @@ def test_a_file_is_read_correctly_or_a_warning_names_the_setting(
     assert ("`encoding`" in caplog.text) == (lines != ["Zürich"])
 
 
+@pytest.mark.parametrize(("encoding", "message", "errors"), [("utf-8", "Zürich", 0), ("cp1252", "Z\\xfcrich", 1)])
+def test_a_containers_line_is_checked_after_its_parts_are_joined(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, encoding: str, message: str, errors: int
+) -> None:
+    text = "Zürich".encode(encoding)
+    lines = b"2026-03-14T09:00:04Z stdout P %s\n2026-03-14T09:00:04Z stdout F %s\n"
+    (tmp_path / "0.log").write_bytes(lines % (text[:2], text[2:]))
+    source = FileSource("c", {"file": str(tmp_path / "0.log"), "topic": "t", "container.format": "cri"})
+    topics = MemoryTopics()
+    topics.run(source)
+    assert [record.value["message"] for record in topics.records] == [message]
+    assert source.counts["encoding_errors"] == caplog.text.count("0.log is not valid UTF-8") == errors
+
+
 @pytest.mark.parametrize("form", ["app.log.%d.gz", "app-2026-01-0%d.log.gz", "part%d.csv.gz"])
 def test_named_gzip_files_are_imported_once(tmp_path: Path, form: str, caplog: pytest.LogCaptureFixture) -> None:
     paths = [archive(tmp_path / (form % n), b"a%d\nb%d" % (n, n), 1_700_000_000 + n) for n in range(1, 5)]
@@ -88,3 +103,9 @@ def test_a_gzip_file_may_be_completed_extended_and_replaced(tmp_path: Path, rest
                 now_ms = path.stat().st_mtime_ns // 10**6 + (3 * step + poll) * 1000
                 lines += [line for block in follower.read(now_ms) for line in block.texts()]
     assert lines == ["a" * 300, "b", "c"]
+
+
+def test_another_compression_gets_no_advice_about_gzip(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (tmp_path / "a.xz").write_bytes(lzma.compress(b"a\n"))
+    assert read(MemoryTopics(), tmp_path / "a.xz") == []
+    assert "a.xz is not read: compressed; decompress it" in caplog.text

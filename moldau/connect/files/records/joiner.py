@@ -97,7 +97,7 @@ class RecordJoiner:
     `unwrap` removes a container runtime's metadata from a line. Without it, lines are plain text.
 
     A line or multiline record of more than `line_bytes` becomes several records. The callback `too_long(key, is_line)`
-    reports this.
+    reports this. `not_utf8(key)` reports a container's line that has invalid bytes.
     """
 
     unwrap: Unwrap | None
@@ -105,6 +105,7 @@ class RecordJoiner:
     limits: JoinLimits
     counts: Counter[str]
     too_long: Callable[[str, bool], None]
+    not_utf8: Callable[[str], None]
 
     def __post_init__(self) -> None:
         """Create the state for joining the lines of log files into records."""
@@ -231,7 +232,14 @@ class RecordJoiner:
             self.counts["incomplete_lines"] += 1
             if self.counts["incomplete_lines"] == 1:
                 logger.warning("Only a part of a line is sent. Further cases are counted in incomplete_lines.")
-        line = b"".join(record.fragments).decode(errors="backslashreplace")
+        data = b"".join(record.fragments)
+        try:
+            line = data.decode()
+        except UnicodeDecodeError:
+            line = data.decode(errors="backslashreplace")
+            # A piece of a line may begin or end within a character.
+            if self.unwrap is not None and is_whole and not record.long_line:
+                self.not_utf8(file.key)
         if is_whole and self.unwrap is not None:
             line = line.removesuffix("\r")
         record.fragments.clear()
