@@ -33,6 +33,13 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
         yield started
 
 
+@pytest.fixture(autouse=True)
+def in_a_pod(api: ControlPlane, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Name the API server as the kubelet does, because the chart sets no URL."""
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", api.url.rpartition(":")[2])
+
+
 class Node:
     """A node's log folder and its collector."""
 
@@ -50,7 +57,7 @@ class Node:
         config = json.loads(files["container-logs.json"])["config"]
         settings = {name: value for name, value in config.items() if name.startswith(("kubernetes.", "container."))}
         settings |= {"file": f"{directory}/*/*/*.log", "topic": "t", "record.max.bytes": "8192"}
-        settings |= {"kubernetes.url": api.url, "kubernetes.credentials.directory": str(directory)}
+        settings["kubernetes.credentials.directory"] = str(directory)
         self.source = FileSource("collector", settings)
         self.source.node = "here"
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import io
+import json
 from pathlib import Path
 
 import pytest
 
 from moldau.connect import BadSettings
+from moldau.connect.files.kubernetes import watch
 from moldau.connect.files.kubernetes.pods import Metadata, Owner, Pods
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
@@ -38,6 +41,46 @@ def test_a_static_pod_is_found_by_its_hash_and_the_controller_is_its_owner() -> 
     owners = [Owner("ConfigMap", "a"), Owner("Node", "b", controller=True)]
     pods.put(Metadata(uid="1", annotations={"kubernetes.io/config.mirror": "hash"}, owner_references=owners))
     assert pods.fields_of(WEB | {"pod_uid": "hash"}) == {"kubernetes.pod_owner": "Node/b"}
+
+
+def pod_watch(**settings: str) -> watch.PodWatch:
+    return FileSource("c", {"file": "a", "topic": "t", **settings}).pod_watch("c", "node")
+
+
+@pytest.mark.parametrize(("host", "url"), [("127.0.0.1", "https://127.0.0.1:6443"), ("::1", "https://[::1]:6443")])
+def test_in_a_pod_the_environment_names_the_api_server(monkeypatch: pytest.MonkeyPatch, host: str, url: str) -> None:
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", host)
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "6443")
+    assert pod_watch()._api.url.url == url
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST")
+    with pytest.raises(BadSettings, match="not in a pod"):
+        pod_watch()
+
+
+def test_a_watch_resumes_until_its_version_expires(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def listed(version: str) -> object:
+        return {"metadata": {"resourceVersion": version}, "items": [{"metadata": {"uid": version}}]}
+
+    bookmark = {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": "7"}}}
+    expired = {"type": "ERROR", "object": {"metadata": {}, "code": 410}}
+    responses = [listed("5"), bookmark, expired, listed("9"), bookmark]
+    versions = []
+    watcher = pod_watch(**{"kubernetes.url": "https://127.0.0.1"})
+
+    def respond(_kind: str, query: dict[str, str], quiet_s: float = 0) -> io.BytesIO:
+        versions.append(query["resourceVersion"])
+        if len(responses) == 1:
+            watcher.stop()
+        return io.BytesIO(json.dumps(responses.pop(0)).encode())
+
+    monkeypatch.setattr(watch, "_PAUSE_MS", 0)
+    monkeypatch.setattr(watcher, "_get", respond)
+    watcher._run()
+    assert versions == ["0", "5", "7", "0", "9"]
+    assert watcher.pods.fields_of(WEB | {"pod_uid": "9"}) == {}
+    assert not caplog.text
 
 
 @pytest.mark.parametrize(("name", "value"), [("metadata", "true"), ("annotations", "*"), ("url", "http://a.invalid")])
