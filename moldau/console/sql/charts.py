@@ -52,8 +52,13 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
 
 
 def bars_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> BarChart | None:
-    """Return a bar chart of a SQL result that has numbers, no time, and one row for each category, or else None."""
+    """Return a bar chart of a SQL result that has numbers, no time, and one row for each category, or else None.
+
+    If all columns are numbers, a first column of integers is the category, as in a count by HTTP status.
+    """
     times, numbers, labels = _column_roles(columns)
+    if numbers and not labels and "INT" in columns[numbers[0]].type:
+        labels.append(numbers.pop(0))
     if times or not numbers or not 1 <= len(labels) <= LABELS_MAX:
         return None
     categories = [tuple(row[at] for at in labels) for row in rows]

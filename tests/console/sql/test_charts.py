@@ -43,3 +43,10 @@ def test_the_first_categories_and_numbers_get_bars() -> None:
 def test_repeated_categories_and_times_get_no_bars() -> None:
     assert bars_of([PAGE, COUNT], [["a", "1"], ["a", "2"]]) is None
     assert bars_of([TIME, PAGE, COUNT], [[FIRST, "a", "1"], [SECOND, "b", "2"]]) is None
+
+
+def test_a_leading_integer_is_the_category_if_there_is_no_other() -> None:
+    rows = [["200", "7"], ["404", "1"]]
+    assert bars_of([COUNT, COUNT], rows) == BarChart(["200", "404"], [1], 0)
+    assert bars_of([ResultColumn("mean", "DOUBLE", True), COUNT], rows) is None
+    assert bars_of([COUNT], [["1"], ["2"]]) is None
