@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any, NamedTuple
 
-from moldau.connect.parsing.severity import PLAIN, severity_of_level
+from moldau.connect.parsing.severity import PLAIN, severity_of_level, without_colours
 from moldau.console.records.display import DisplayRecord, json_text
 from moldau.console.records.field_paths import RecordPath, literal, literal_of
 
@@ -27,6 +28,8 @@ SOURCE_FIELDS = (
 TIME_MAX_MS = 253_402_300_799_999  # the end of the year 9999
 MESSAGE_SHOWN = 400  # the list shows this many characters of a message's first line
 SOURCE_SHOWN = 100
+# As seconds, these are the years 2001 to 2286. As milliseconds, they would be the first months of 1970.
+_SECONDS = range(10**9, 10**10)
 _ENVELOPE = frozenset(("schema", "payload"))
 
 
@@ -67,6 +70,8 @@ def time_of(record: DisplayRecord) -> int:
     time = fields.get("timestamp", fields.get("@timestamp"))
     if isinstance(time, str):
         time = iso_ms(time)
+    elif isinstance(time, int | float | Decimal) and _SECONDS.start <= time < _SECONDS.stop:
+        time = round(time * 1000)
     if type(time) is int and 0 <= time <= TIME_MAX_MS:
         return time
     return min(max(record.timestamp, 0), TIME_MAX_MS)
@@ -88,11 +93,11 @@ def severity_of(record: DisplayRecord) -> str:
 
 
 def message_of(record: DisplayRecord) -> str:
-    """Return a record's message, or its whole value if it has no message."""
+    """Return a record's message, or its whole value if it has no message. Terminal colour codes are removed."""
     message = _fields(record).get("message")
-    if message is not None:
-        return json_text(message)
-    return record.value.string or record.value.text  # a source without a parser writes JSON strings
+    if message is None:
+        message = record.value.string or record.value.text  # a source without a parser writes JSON strings
+    return without_colours(json_text(message))
 
 
 def line_of(record: DisplayRecord) -> LogLine:

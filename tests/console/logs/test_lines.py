@@ -46,6 +46,16 @@ def test_an_unreadable_time_is_replaced_by_that_of_the_record(time):
     assert line_of(record_of(LINE | {"timestamp": time})).time_ms == ARRIVED_MS
 
 
+@pytest.mark.parametrize(("time", "time_ms"), [(1773478804, 1773478804000), (1773478804.25, 1773478804250)])
+def test_a_time_in_seconds_is_not_shown_in_1970(time, time_ms):
+    assert line_of(record_of(LINE | {"timestamp": time})).time_ms == time_ms
+
+
+@pytest.mark.parametrize("value", ["\x1b[1;31mERROR\x1b[0m no", LINE | {"message": "\x1b[1;31mERROR\x1b[0m no"}])
+def test_terminal_colours_are_left_out(value):
+    assert line_of(record_of(value)).message == "ERROR no"
+
+
 def test_a_line_of_another_shipper_has_its_time_and_level():
     line = line_of(record_of({"@timestamp": "1970-01-01T01:00:02+01:00", "level": "WARN"}))
     assert (line.time_ms, line.severity) == (2000, "warning")
