@@ -16,6 +16,7 @@ from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.auth.single_sign_on import SingleSignOn
+from moldau.console.logs.limits import LogLimits
 from moldau.console.rendering import filters
 from moldau.serialization.masking import MaskingRules
 from moldau.sql.service.limits import SqlLimits
@@ -64,7 +65,7 @@ class ConsoleOptions:
     own_tenant: str = ""  # the tenant of the `moldau up` process that started this console
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
     sql: SqlLimits = field(default_factory=SqlLimits)
-    log_records_max: int = 200_000  # the most records that one search of the Logs tab reads
+    logs: LogLimits = field(default_factory=LogLimits)
 
     def for_tenant(self, tenant: str) -> ConsoleOptions:
         """Return the options with only the services of `tenant`.

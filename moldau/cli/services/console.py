@@ -59,8 +59,13 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--max-map-nodes", click.IntRange(1, 5000), 500, "The most nodes that the pipeline map shows.", metavar="N"
 )
 @limit_option(
-    "--max-log-records", click.IntRange(1, 1_000_000), 200_000, "The most records that a log search reads.", metavar="N"
+    "--max-log-records", click.IntRange(1, 10**9), 200_000, "The most records that a log search reads.", metavar="N"
 )
+@limit_option("--max-log-lines", click.IntRange(1, 10_000), 1000, "The most log lines on one page.", metavar="N")
+@limit_option(
+    "--max-log-rate", click.IntRange(1, 10**6), 10_000, "The most log records to follow per second.", metavar="N"
+)
+@limit_option("--log-timeout", NumberRange(1, 3600), 60.0, "The seconds after which a log search is stopped.")
 @limit_option("--sql-timeout", NumberRange(1, 3600), 60.0, "The seconds after which a SQL query is stopped.")
 @limit_option(
     "--sql-memory", click.IntRange(512, 1 << 20), 1024, "The memory of a SQL query's process, in MiB.", metavar="MIB"
@@ -95,6 +100,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
     from moldau.cli.common.readiness import notify_ready
     from moldau.client.net.user_logins import LoginTarget
+    from moldau.console.logs.limits import LogLimits
     from moldau.console.site import ConsoleOptions, TenantServices
     from moldau.serialization.masking import MaskingRules
     from moldau.serialization.masking import read as read_masking
@@ -121,7 +127,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         health_timeout_ms=int(flags["health_timeout"] * 1000),
         idle_s=flags["idle"] * 60,
         shown_characters_max=flags["max_characters"],
-        log_records_max=flags["max_log_records"],
+        logs=LogLimits(flags["max_log_records"], flags["log_timeout"], flags["max_log_lines"], flags["max_log_rate"]),
         map_nodes_max=flags["max_map_nodes"],
         provider=identity_provider(oidc) if oidc else None,
         login_always=host not in _LOOPBACK,

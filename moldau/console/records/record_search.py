@@ -37,7 +37,7 @@ WINDOW_MAX = 20_000
 HELD_BYTES = 8 << 20  # a scan yields the matches that it has collected once they exceed this size
 STEP_S = 0.5
 WAIT_S = 0.25
-SURVEY_WINDOW = 10_000  # the most records that a survey reads in one step, also when it follows the topic
+SURVEY_WINDOW = 10_000  # the most records that a survey reads in one step
 FOLLOW_TURN_S = 1.0
 
 
@@ -327,10 +327,11 @@ class RecordSearch:
 
     # -- all matches
 
-    def survey(self, records_max: int, *, follow: bool = False) -> Iterator[SurveyStep]:
+    def survey(self, records_max: int, *, followed_per_s: int = 0) -> Iterator[SurveyStep]:
         """Yield all matches among the topic's newest `records_max` records, within the limits of any search.
 
-        With `follow`, continue with the records that have arrived since the start, until the session ends.
+        With `followed_per_s`, continue with the records that have arrived since the start, until the session ends.
+        Records beyond that rate are skipped.
         """
         keys = self._all_partitions()
         first = self.reader.offsets(keys, EARLIEST)
@@ -351,16 +352,16 @@ class RecordSearch:
                     times[key] = self._oldest.get(key, times[key])
             tops = {key: top for key, top in tops.items() if top > first[key]}
         yield self._step([], tops, times)._replace(is_done=True)
-        if follow:
-            for matches in self._follow(ends):
+        if followed_per_s:
+            for matches in self._follow(ends, followed_per_s):
                 yield self._step(matches, tops, times)._replace(is_done=True, is_live=True)
 
-    def _follow(self, offsets: Mapping[Key, int]) -> Iterator[list[DisplayRecord]]:
-        """Yield the matches from `offsets` on, at least once per turn. Skip what exceeds one window in a turn."""
+    def _follow(self, offsets: Mapping[Key, int], room: int) -> Iterator[list[DisplayRecord]]:
+        """Yield the matches from `offsets` on, at least once per turn. Read at most `room` records in a turn."""
         self.wanted = replace(self.wanted, records_max=sys.maxsize, seconds_max=math.inf)
         while not self.ended.wait(FOLLOW_TURN_S):
             ends = self.reader.offsets(list(offsets), LATEST)
-            starts = _window(offsets, ends, SURVEY_WINDOW)
+            starts = _window(offsets, ends, room)
             self._skipped += sum(max(0, starts[key] - offsets[key]) for key in starts)
             for matches, _ in self._scan(starts, ends, None):
                 yield matches

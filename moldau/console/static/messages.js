@@ -58,10 +58,10 @@
     again.hidden = true;
     more.hidden = true;
     const join = state.dataset.stream.includes("?") ? "&" : "?";
-    source = new EventSource(state.dataset.stream + (after ? `${join}after=${after}` : ""));
     // A topic of log records opens on its Logs tab, unless the address asks for a list of records.
+    const start = location.search ? "" : `${join}logs=1`;
+    source = new EventSource(state.dataset.stream + (after ? `${join}after=${after}` : start));
     source.addEventListener("logs", (event) => {
-      if (location.search) return;
       close();
       location.replace(event.data);
     });

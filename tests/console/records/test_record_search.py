@@ -268,10 +268,9 @@ def test_a_range_that_a_limit_interrupts_stays_unread() -> None:
 
 def test_following_continues_where_the_survey_began_and_counts_what_it_skips(monkeypatch) -> None:
     monkeypatch.setattr(record_search, "FOLLOW_TURN_S", 0)
-    monkeypatch.setattr(record_search, "SURVEY_WINDOW", 3)
     log = Log({0: 2, 1: 0})
     search = survey_of(log)
-    steps = search.survey(100, follow=True)
+    steps = search.survey(100, followed_per_s=3)
     assert len(next(steps).matches) == 2
     log.ends["t", 0] = 4
     assert next(steps).is_done

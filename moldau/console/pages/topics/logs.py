@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from starlette.responses import RedirectResponse, Response
 
@@ -71,7 +72,10 @@ def _parse(context: PageContext) -> tuple[SearchRequest, LogResults]:
         raise PageError("follow must be 1, or be left out.")
     if query["follow"] and (query["until"] or query["after"] or query["before"]):
         raise PageError("New lines cannot be followed in a range that has an end. Stop following, or clear the search.")
-    request = parse_search(context.params["topic"], query | {"limit": query["limit"] or str(LINES)})
+    limits = context.options.logs
+    query["limit"] = query["limit"] or str(min(LINES, limits.lines_max))
+    request = parse_search(context.params["topic"], query, limits.lines_max)
+    request = replace(request, records_max=limits.records_max, seconds_max=limits.timeout_s)
     now_ms = int(time.time() * 1000)
     return request, LogResults(parse_selection(query, now_ms), request.limit, now_ms)
 
@@ -83,7 +87,8 @@ def _events(context: PageContext, request: SearchRequest, results: LogResults) -
         records = search(context, request, reader)
         until_ms = results.selection.until_ms
         range_end = {} if until_ms is None else records.offsets_at(until_ms)
-        for step in records.survey(context.options.log_records_max, follow=bool(context.query.get("follow"))):
+        followed_per_s = context.options.logs.followed_per_s if context.query.get("follow") else 0
+        for step in records.survey(request.records_max, followed_per_s=followed_per_s):
             results.add(step.matches, is_live=step.is_live)
             new_lines = [line for line in results.lines if line.id not in sent]
             order = [line.id for line in results.lines]

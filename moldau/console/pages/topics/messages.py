@@ -86,16 +86,16 @@ def stream(context: PageContext) -> Response:
 def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Iterator[str]:
     """Run a record search, and yield server-sent events for its rows, new fields, progress and end.
 
-    If the first rows are log records, the event `logs` has the address of the Logs tab.
+    With the parameter `logs`, the event `logs` has the address of the Logs tab if the first rows are log records.
     """
     seen = SeenFields()
-    is_first = True
+    may_offer_logs = bool(context.query.get("logs"))
     with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
         for update in search(context, asked, reader).run():
             if isinstance(update, SearchRows):
-                if is_first and all(map(is_log, update.rows)):
+                if may_offer_logs and all(map(is_log, update.rows)):
                     yield server_event("logs", context.url("topics", asked.topic, "logs"))
-                is_first = False
+                may_offer_logs = False
                 rows = [row_of(record, view.columns) for record in update.rows]
                 html = context.site.render("message_rows.html", context=context, rows=rows, view=view)
                 yield server_event("rows", html)

@@ -6,6 +6,7 @@ import pytest
 
 from moldau.client.admin import acls
 from moldau.console.auth import sessions
+from moldau.console.logs.limits import LogLimits
 from moldau.console.site import ConsoleOptions
 from moldau.security import acl_text
 from moldau.serialization import masking
@@ -72,7 +73,7 @@ def test_masked_fields_reach_no_row_count_or_filter(audited, tmp_path):
 
 @pytest.mark.parametrize(("most", "query", "is_partial"), [(5, "", False), (4, "", True), (4, "after=0:1", True)])
 def test_a_search_of_a_part_says_so(audited, most, query, is_partial):
-    with Web({"here": audited.site.root}, ConsoleOptions(log_records_max=most)) as web:
+    with Web({"here": audited.site.root}, ConsoleOptions(logs=LogLimits(records_max=most))) as web:
         log_in(web, "red/admin")
         assert ("only part of this topic" in web.get(f"{LOGS}/stream?{query}").source) == is_partial
 
@@ -83,3 +84,20 @@ def test_the_limits_on_searches_and_characters_apply(audited, monkeypatch):
         log_in(web, "red/admin")
         assert "Too many searches" in web.get(f"{LOGS}/stream").source
         assert "harm Only the first 4 characters" in web.get(f"{LOGS}/line?partition=0&offset=0").text
+
+
+def test_the_limits_on_lines_and_time_apply(audited):
+    with Web({"here": audited.site.root}, ConsoleOptions(logs=LogLimits(lines_max=2))) as web:
+        log_in(web, "red/admin")
+        assert "2 of 5 lines" in web.get(f"{LOGS}/stream").source
+        assert "not a number from 0 to 2" in web.get(f"{LOGS}?limit=3").text
+    with Web({"here": audited.site.root}, ConsoleOptions(logs=LogLimits(timeout_s=0))) as web:
+        log_in(web, "red/admin")
+        assert "only part of this topic: 0 recent records" in web.get(f"{LOGS}/stream").source
+
+
+@pytest.mark.parametrize(("query", "is_offered"), [("", False), ("?logs=1", True)])
+def test_the_stream_of_records_names_the_logs_tab_only_on_request(audited, query, is_offered):
+    with Web({"here": audited.site.root}) as web:
+        log_in(web, "red/admin")
+        assert ("event: logs" in web.get(f"/topics/topic-1/stream{query}").source) == is_offered
