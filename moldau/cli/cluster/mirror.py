@@ -246,7 +246,7 @@ def _explain_read_only_schemas(name: str, *, are_selected: bool) -> None:
     message("note: schemas stay read-only here until the whole mirror is promoted; register new ones at the source")
     if are_selected:
         message(
-            f"note: a new subject that is named after a record also needs `moldau mirror alter {name} "
+            f"note: a new subject that is not named after its topic also needs `moldau mirror alter {name} "
             "--set schemas.subjects=REGEX`; the status then lists the ACLs that it lacks"
         )
 

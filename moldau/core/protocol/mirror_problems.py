@@ -25,6 +25,8 @@ class ProblemCode(StrEnum):
     STOPPING = "stopping"
     STOPPING_TOPICS = "stopping_topics"
     UNSUPPORTED_API = "unsupported_api"
+    UNSELECTED_SCHEMAS = "unselected_schemas"
+    ACL_DIFFERENCE = "acl_difference"  # a note that stays in the status after the promotion
     OTHER = "other"
 
 

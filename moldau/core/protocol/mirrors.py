@@ -102,12 +102,13 @@ class MirrorConfig:
         "schemas.subjects",
         "",
         doc="With `tenant` and `topics`, a regular expression for subjects that the tenant gets in addition to the "
-        "subjects of its topics.",
+        "subjects of its topics, such as those that are named after records.",
     )
     scans_records: bool = option(
         "schemas.scan",
         True,
-        doc="With `tenant` and `topics`, whether the records are read to find the schemas that they use.",
+        doc="With `tenant` and `topics`, whether the records are read to check that the tenant gets the schemas that "
+        "they use.",
     )
     replication_factor: int = int32_option(
         "replication.factor",

@@ -55,14 +55,16 @@ def test_neither_team_gets_anything_of_the_other(tmp_path, capsys):
             )
             create_acls(old, parse(f"allow User:{team} read on topic prefixed com."))
             create_tenant(new, team)
-        start_mirror(new, kafka.bootstrap, {"tenant": "red", "topics": "red-.*"}, name="red")
+        start_mirror(
+            new, kafka.bootstrap, {"tenant": "red", "topics": "red-.*", "schemas.subjects": "com.red.*"}, name="red"
+        )
         start_mirror(
             new, kafka.bootstrap, {"tenant": "blue", "topics": "blue-.*", "schemas.subjects": ".*"}, name="blue"
         )
         at_new = Commands(cluster.bootstrap, capsys)
         wait_until_caught_up(new, name="blue")
         assert "com.red.Order" in stored_schemas(cluster.bootstrap, "blue")
-        at_new("mirror alter blue --reset schemas.subjects")
+        at_new("mirror alter blue --set schemas.subjects=com.blue.*")
         promote_mirror(new, name="red")
 
         leader = cluster.leader("blue._schemas")

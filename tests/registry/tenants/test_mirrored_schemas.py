@@ -224,6 +224,8 @@ def test_running_registries_follow_the_cleaning_of_a_raw_copy(sites, monkeypatch
     for client in (new.red, own):
         wait_for_subjects(client, "com.red.Order", "orders-key")
     old.operator.register("com.red.Order", '"double"')
+    with mirror_control(new.bootstrap) as control:
+        control.alter({"schemas.subjects": "com.red.Order"})
     promote_mirror(new.bootstrap)
     for client in (new.red, own):
         wait_until(partial(is_writable, client), "the tenant's schemas are writable")

@@ -19,6 +19,7 @@ from moldau.core.metadata.mirrors.mirrored_topics import name_prefix, promoted_t
 from moldau.core.metadata.mirrors.name_acls import NameAcls
 from moldau.core.metadata.mirrors.team_acls import TeamAcls
 from moldau.core.metadata.security.acls import acl_problem, has_filter_only_value
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import ALL_TOPICS, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, matches
 from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
 from moldau.security.acl import ANY_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
@@ -36,6 +37,7 @@ def copied_acl_id(mirror: str, config: MirrorConfig, acl: AclBinding) -> bytes:
 
 
 _LISTED_ACLS = 20  # in each note
+_ADD = "run `moldau acl create ACL`"
 
 
 class AclSync:
@@ -109,33 +111,37 @@ class AclSync:
         foreign = set()
         if self._config.tenant:
             own_topics = set(self._topics) - {name_prefix(self._config) + SCHEMAS_TOPIC}
-            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls).of_other_teams(of_clients)
-            text = "these ACLs are not copied, because they name groups or users of other teams"
-            of_clients = self._without(of_clients, foreign, text)
+            names = NameAcls(self._image, self._mirror, self._config, acls)
+            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls, names.is_own).of_other_teams(of_clients)
+            of_clients = [acl for acl in of_clients if acl not in foreign]
             users |= {acl.principal for acl in of_clients if not _denies(acl)}
-            of_other_names = self._on_other_names(acls, users)
+            of_other_names = self._on_other_names(names, users)
         wanted = of_topics + of_clients + of_other_names
-        self._note_omissions(set(acls).difference(wanted, foreign, self._image.acls.values()), users)
+        self._note_omissions(set(acls).difference(wanted, self._image.acls.values()), foreign, users)
         return wanted
 
-    def _on_other_names(self, acls: list[AclBinding], users: set[str]) -> list[AclBinding]:
+    def _on_other_names(self, names: NameAcls, users: set[str]) -> list[AclBinding]:
         """Return the ACLs of a tenant's users on its subjects, and on the topics that they may create later."""
-        names = NameAcls(self._image, self._mirror, self._config, acls)
         grants = names.grants(users)
         # A team that has moved keeps grants that the source has revoked, and these still need their denials.
         copied = {acl for id, acl in self._image.acls.items() if self._moved and id == self._id(acl)}
         return grants + names.denials([*grants, *(acl for acl in copied if not _denies(acl))])
 
-    def _note_omissions(self, omitted: set[AclBinding], users: set[str]) -> None:
-        """List the ACLs that are not copied as they are. Denials come first, so that no list cuts them off."""
+    def _note_omissions(self, omitted: set[AclBinding], foreign: set[AclBinding], users: set[str]) -> None:
+        """List the ACLs that are not copied as they are. Denials come first, so that no list cuts them off.
+
+        `foreign` has the ACLs on groups and transactional ids that may belong to other teams.
+        """
         denials = {acl for acl in omitted if _denies(acl)}
         self._note("these denials are not copied in full; add them before you add any of the next ACLs", denials)
         omitted -= denials
         own = {acl for acl in omitted if acl.principal in users or acl.principal.endswith(ANY_NAME)}
         broad = {acl for acl in omitted if self._matching_topics(acl)}
-        text = "these ACLs are copied only for existing names, so add ACLs for topics that you create here"
-        self._note(text, broad)
-        self._note("these ACLs of the topics' users reach beyond the mirror; add those that they need", own - broad)
+        self._note(f"these ACLs are copied only for existing names; for topics that you create here, {_ADD}", broad)
+        text = f"these ACLs are not copied, because their names may be another team's; if the team needs one, {_ADD}"
+        self._note(text, own & foreign)
+        text = f"these ACLs of the topics' users reach beyond the mirror; if they need one, {_ADD}"
+        self._note(text, own - broad - foreign)
         self._note("these ACLs are not copied, because their users have no mirrored topic", omitted - own - broad)
 
     def _of_moved_teams(self, acls: set[AclBinding]) -> set[AclBinding]:
@@ -214,7 +220,8 @@ class AclSync:
 
     def _note(self, text: str, acls: Iterable[AclBinding]) -> None:
         if lines := sorted(map(format_acl, acls)):
-            self.notes.append(MirrorProblem(f"{text}: {some_of(lines, _LISTED_ACLS)}", is_note=True))
+            note = f"{text}: {some_of(lines, _LISTED_ACLS)}"
+            self.notes.append(MirrorProblem(note, is_note=True, code=ProblemCode.ACL_DIFFERENCE))
 
 
 def _denies(acl: AclBinding) -> bool:

@@ -13,6 +13,7 @@ from moldau.core.base.errors import some_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import all_mirrors, name_prefix, promoted_topics, topics_of
 from moldau.core.metadata.mirrors.team_acls import allows, applies_to, has_members, overlap
+from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, is_selected, source_name
 from moldau.security.acl import ANY_NAME, AclBinding, AclOperation, AclResourceType, PatternType
 from moldau.security.tenants.tenant import Tenant
@@ -70,7 +71,14 @@ class NameAcls:
             and (denial.principal == grant.principal or has_members(denial) or has_members(grant))
         ]
 
+    def is_own(self, acl: AclBinding) -> bool:
+        """Return whether an ACL covers only one of the tenant's subjects, or only names that the mirror selects."""
+        is_on_subject = acl.resource == AclResourceType.TOPIC and acl.name in self._subjects
+        return self._is_selected(acl) or (is_on_subject and acl.pattern == PatternType.LITERAL)
+
     def _is_selected(self, acl: AclBinding) -> bool:
+        if acl.resource == AclResourceType.TOPIC and ":" in acl.name:
+            return False  # this is no topic's name, but perhaps the marker of a role on another team's topic
         suffix = _ANY_SUFFIX if acl.pattern == PatternType.PREFIXED else ""
         return is_selected(self._config, source_name(self._config, acl.name) + suffix)
 
@@ -97,7 +105,7 @@ def missing_grant_notes(image: MetadataImage, mirror: str, config: MirrorConfig)
         "these users cannot read these subjects here; if their serializers need them, run `moldau acl create allow "
         f"USER read on topic SUBJECT` as the tenant, and add `write` to register versions: {some_of(lines)}"
     )
-    return [MirrorProblem(text, is_note=True)] if lines else []
+    return [MirrorProblem(text, is_note=True, code=ProblemCode.ACL_DIFFERENCE)] if lines else []
 
 
 def _undecided(names: Sequence[str], acls: Iterable[AclBinding]) -> list[str]:

@@ -6,7 +6,7 @@ import hashlib
 
 from moldau.core.base.ids import UUID_SIZE
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.mirrors.mirrored_topics import name_prefix
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
 from moldau.core.protocol.mirrors import ALL_TOPICS, PROMOTED, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, is_selected
 
 
@@ -29,6 +29,18 @@ def selection_id(image: MetadataImage, local_topic: str, source_id: bytes) -> by
     if local is not None and local.id == source_id:
         return source_id
     return hashlib.sha256(source_id + local_topic.encode()).digest()[:UUID_SIZE]
+
+
+def closed_selection_notes(image: MetadataImage, config: MirrorConfig) -> list[MirrorProblem]:
+    """Return a note if a mirror cannot give its tenant any schemas, because the tenant's `_schemas` is writable."""
+    topic = name_prefix(config) + SCHEMAS_TOPIC
+    if not config.tenant or topic not in image.topics_by_name or mirror_of(image, topic):
+        return []
+    text = (
+        f"tenant {config.tenant} already owns its schemas, so this mirror adds none and should exclude "
+        f"{SCHEMAS_TOPIC}; as that tenant, check `moldau schema list`, and import any missing subjects with their ids"
+    )
+    return [MirrorProblem(text, is_note=True)]
 
 
 def raw_copy_notes(image: MetadataImage, config: MirrorConfig) -> list[MirrorProblem]:

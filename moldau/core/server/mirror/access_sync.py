@@ -119,8 +119,9 @@ class AclCopier:
             return self._without_acls(response.error_code)
         if response.error_code:
             return [MirrorProblem(f"cannot read the source's ACLs ({error_name(response.error_code)}); {_ADVICE}")]
+        problems = []
         if response.resources and source.config.tenant and source.config.topics != ALL_TOPICS:
-            yield from self._read_groups(metadata)
+            problems = yield from self._read_groups(metadata)
         acls = []
         for row in response.resources:
             pattern = (row.resource_type, row.resource_name, row.pattern_type)
@@ -143,7 +144,7 @@ class AclCopier:
         if not self.node.authorizer_class_name:
             text = "this cluster has no authorizer, so every client may read the copies; set authorizer.class.name"
             sync.notes.append(MirrorProblem(text, is_note=True))
-        return sync.notes
+        return problems + sync.notes
 
     def _without_acls(self, error: int) -> list[MirrorProblem]:
         """Report that the source hides its ACLs. That is a problem only if earlier copies now miss revocations."""
@@ -154,9 +155,13 @@ class AclCopier:
         text = f"the source hides its ACLs ({cause}), so only this cluster's ACLs protect the copies; {_ADVICE}"
         return [MirrorProblem(text, is_note=True)]
 
-    def _read_groups(self, metadata: MetadataResponse) -> Steps[None]:
-        """Find out which topics the source's groups consume. During an outage, earlier results are kept."""
+    def _read_groups(self, metadata: MetadataResponse) -> Steps[list[MirrorProblem]]:
+        """Find out which topics the source's groups consume. During an outage, earlier results are kept.
+
+        Return the problems, so that no promotion happens while the ACLs of some groups may be missing.
+        """
         reader = SourceGroups(self.source, metadata, self.controller.latest)
         for batch in request_batches((yield from reader.list_groups()).values()):
             yield from reader.offsets(batch)
         self.consumed = self.consumed | reader.consumed if reader.problems else reader.consumed
+        return reader.problems

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.documents import load_struct
@@ -12,6 +13,7 @@ from moldau.core.metadata.mirrors.selected_schemas import raw_copy_notes
 from moldau.core.protocol.mirror_problems import ProblemCode
 from moldau.core.protocol.mirrors import (
     MIRROR_RESOURCE,
+    PROMOTED,
     BrokerReport,
     MirrorConfig,
     MirrorProblem,
@@ -93,7 +95,7 @@ class MirrorManager:
         image, mirror = self._controller.image, self.running.get(name)
         config = mirror_config(image.config(MIRROR_RESOURCE, name))
         topics = {topic.name: len(topic.partitions) for topic in topics_of(image, name)}
-        notes = raw_copy_notes(image, config)
+        notes = raw_copy_notes(image, config) + _acl_notes_at_promotion(config)
         jobs = [SyncReport(config.check, notes)] if notes else []
         if mirror is None:
             return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=jobs)
@@ -127,6 +129,17 @@ class MirrorManager:
         """Stop all mirrors, because the node shuts down."""
         self._is_closed = True
         self._reconfigure({})
+
+
+def _acl_notes_at_promotion(config: MirrorConfig) -> list[MirrorProblem]:
+    """Return the last notes about a promoted mirror's ACLs. Clients miss their rights only once they have moved."""
+    if config.state != PROMOTED:
+        return []
+    return [
+        replace(note, text=f"at the promotion, {note.text}")
+        for note in load_struct(config.metadata_report, SyncReport).problems
+        if note.code == ProblemCode.ACL_DIFFERENCE
+    ]
 
 
 def _identity(config: MirrorConfig) -> tuple[object, ...]:

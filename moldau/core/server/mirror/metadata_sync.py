@@ -20,7 +20,12 @@ from moldau.core.metadata.mirrors.mirrored_topics import (
     topics_of,
 )
 from moldau.core.metadata.mirrors.name_acls import missing_grant_notes
-from moldau.core.metadata.mirrors.selected_schemas import holds_selection, needs_selection, selection_id
+from moldau.core.metadata.mirrors.selected_schemas import (
+    closed_selection_notes,
+    holds_selection,
+    needs_selection,
+    selection_id,
+)
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.describe_configs import (
@@ -116,6 +121,7 @@ class MetadataSync:
         problems = yield from self._sync_topics(metadata, tenants)
         if mirror_of(controller.latest, SCHEMAS_TOPIC) == source.name:
             problems += self._store_schemas_ids(tenants)
+        problems += closed_selection_notes(controller.latest, source.config)
         if source.config.copies_acls:
             problems += yield from self._acls.run(metadata, tenants)
         problems += missing_grant_notes(controller.latest, source.name, source.config)

@@ -7,8 +7,9 @@ from moldau.core.metadata.mirrors.acl_sync import AclSync
 from moldau.core.metadata.mirrors.name_acls import missing_grant_notes
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, PROMOTED_TOPIC, SUBJECT_NAMES, MirrorConfig
-from moldau.core.protocol.stored.metadata import ConfigRecord
+from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, ConfigRecord
 from moldau.security.acl_text import format_acl, parse
+from moldau.security.roles import role_acls
 from tests.support.metadata.images import replayed, with_topics
 
 CONSUMED = {"t.red-billing": {"t.red-orders"}, "t.blue-billing": {"t.blue-orders"}}
@@ -37,15 +38,25 @@ def synced(image, config, text):
     ("own", "foreign"),
     [
         (RED + "allow User:red read on group unused", "deny User:blue read on group *"),
-        (RED + "deny User:* read on group admin", "deny User:* read on group blue-billing"),
+        (RED + "deny User:* read on group red-admin", "deny User:* read on group blue-billing"),
+        (RED + "allow User:red read on group *", "deny User:red read on group blue-unused"),
+        (RED + "allow User:red write on transactional-id shop", "deny User:* write on transactional-id blue-shop"),
+        (RED + "allow User:red all on group prefixed shop\ndeny User:red all on group shop-admin", ""),
+        (RED + "allow User:* write on transactional-id red-shop", "allow User:* write on transactional-id blue-shop"),
+        (
+            RED + "allow User:red write on transactional-id prefixed red-",
+            "allow User:red read on topic blue-orders\nallow User:red write on transactional-id blue-shop\n"
+            "allow User:red read on group blue-unused",
+        ),
+        ("allow User:ops describe on topic *", "allow User:ops describe on group blue-unused"),
         (RED + "allow User:* read on group red-billing", "allow User:* read on group blue-billing"),
         (RED + "allow User:* read on group *\ndeny User:eve read on group *", ""),
         ("allow User:ops read on topic *\nallow User:ops read on group *", "allow User:ops read on group blue-billing"),
         ("allow User:* describe on topic *", "allow User:blue-2 read on group blue-unused"),
         (
             "allow User:* all on topic red-orders\nallow User:ann read on group red-billing\n"
-            "allow User:bo write on transactional-id shop",
-            "allow User:blue-2 read on group blue-billing",
+            "allow User:bo write on transactional-id red-shop",
+            "allow User:blue-2 read on group blue-billing\nallow User:bo write on transactional-id blue-shop",
         ),
     ],
 )
@@ -53,6 +64,27 @@ def test_a_tenant_gets_the_acls_that_it_needs_and_none_of_another_team(own, fore
     image = synced(mirrored("t.red-orders"), MirrorConfig(tenant="t", topics="red-.*"), f"{own}{BLUE}{foreign}")
     assert "blue" not in str(list(image.acls.values()))
     assert len(image.acls) == len(parse(own))
+
+
+def test_a_shared_users_role_shows_no_topic_of_another_team():
+    roles = role_acls("User:ops", {"role": "reader", "topics": ["red-orders", "blue-orders"]})
+    config = MirrorConfig(tenant="t", topics="(?!blue-).*")
+    image = synced(mirrored("t.red-orders"), config, "\n".join(map(format_acl, roles)))
+    assert seen_by_tenant(image) == set(parse("allow User:ops read on topic red-orders"))
+
+
+def test_a_withheld_acl_is_listed_until_it_is_created_here():
+    config = MirrorConfig(tenant="t", topics="red-.*")
+    source = parse(RED + "allow User:red read on topic other\nallow User:red write on transactional-id shop")
+
+    def withheld(image):
+        sync = AclSync(image, "old", config, {}, CONSUMED)
+        sync.steps(source, lambda _: False, allows_everyone=False)
+        return [note.text.rpartition(": ")[2] for note in sync.notes if "another team's" in note.text]
+
+    image = mirrored("t.red-orders")
+    assert withheld(image) == ["allow User:t/red write on transactional-id t.shop"]
+    assert withheld(replayed(image, [AccessControlEntryRecord(b"1" * 16, *parse(withheld(image)[0])[0])])) == []
 
 
 @pytest.mark.parametrize("topics", [".*", ".*-orders"])

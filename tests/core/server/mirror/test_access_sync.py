@@ -287,7 +287,7 @@ def test_a_team_is_told_why_it_cannot_write_and_gets_its_subjects_acls(site, tmp
     for name in ("orders", "_schemas"):
         Admin(old.root).create_unless_exists(name, 1, 1, {})
     rights = parse("allow User:ann write on topic orders\nallow User:ann read on topic co/price.proto")
-    create_acls(old.root, rights)
+    create_acls(old.root, [*rights, *parse("allow User:ann create on topic prefixed other-")])
     new.add_tenant("red")
     new.add_user("red/ann")
     start_mirror(new.root, old.server.bootstrap, {"tenant": "red", "topics": "orders", "schemas.subjects": "co/.*"})
@@ -308,6 +308,9 @@ def test_a_team_is_told_why_it_cannot_write_and_gets_its_subjects_acls(site, tmp
     assert producer.flush(TIMEOUT_S) == 0
     promote_mirror(new.root)
     assert set(acls(new.connection("red/admin"))) == set(rights)
+    with mirror_control(new.root) as control:
+        (note,) = (note for note in control.status().notes if "prefixed red.other-" in note)
+    assert note.startswith("at the promotion")
 
 
 def test_only_nodes_report_a_mirrors_subjects(site):

@@ -35,8 +35,9 @@ from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import EARLIEST, LATEST
 from moldau.core.replication.throttle import ReplicationThrottle
 from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
-from moldau.core.server.mirror.schemas.schema_log import CHECKPOINT_KEY, Entries, SchemaLog
-from moldau.core.server.mirror.schemas.selection import SchemaSelection, is_named_after_record
+from moldau.core.server.mirror.schemas.schema_log import CHECKPOINT_KEY, SchemaLog
+from moldau.core.server.mirror.schemas.selection import SchemaSelection, SelectedSchemas
+from moldau.core.server.mirror.schemas.selection_problems import selection_problems
 from moldau.core.server.mirror.schemas.source_reader import SourcePartition, SourceReader
 from moldau.core.server.mirror.schemas.subject_report import report_subjects
 from moldau.core.server.mirror.schemas.usage_scan import UsageScan
@@ -80,10 +81,9 @@ class SchemaSync:
         self._scan: UsageScan | None = None
         self._checkpoint_due_ms = 0
         self._completed_check: str | None = None
-        self._decided_for: tuple[object, ...] = ()  # the inputs from which the next three fields were computed
-        self._wanted: Entries = {}
+        self._decided_for: tuple[object, ...] = ()  # the inputs from which the next two fields were computed
+        self._selected = SelectedSchemas({}, [], [], [])
         self._subject_names: list[str] = []
-        self._depends_on_records = False
 
     def _run(self) -> Steps[list[MirrorProblem]]:
         """Read both topics, and write their difference. The next run confirms that the write is committed."""
@@ -106,7 +106,7 @@ class SchemaSync:
             return []
         self._decide(scan)
         obstacles = []
-        if config.scans_records and self._depends_on_records:
+        if config.scans_records and self._selected.withheld:
             obstacles = yield from self._scan_records(scan, check)
             self._decide(scan)
         has_written = self._write(stored, scan, may_remove=not obstacles)
@@ -122,7 +122,7 @@ class SchemaSync:
             self._completed_check = check
             # A promotion may follow, and it would take a checkpoint for a late record.
             self._checkpoint_due_ms = self._env.clock.monotonic_ms() + CHECKPOINT_MS
-        return obstacles + notes
+        return [*obstacles, *notes, *selection_problems(self._source.name, config, self._selected)]
 
     def _read_held(self) -> Steps[bool]:
         """Replay the tenant's topic, and return whether all of it is committed."""
@@ -191,12 +191,9 @@ class SchemaSync:
         inputs = (selection, self._offered.position, self._held.position)
         if inputs != self._decided_for:
             self._decided_for = inputs
-            self._wanted = selection.apply(self._offered.entries, self._held.entries)
-            protecting = {subjects.parse(key.name or "").topic for key in self._wanted if key.version}
+            self._selected = selection.apply(self._offered.entries, self._held.entries)
+            protecting = {subjects.parse(key.name or "").topic for key in self._selected.entries if key.version}
             self._subject_names = sorted(protecting - names)
-            may_add = any(map(is_named_after_record, self._offered.entries.keys() - self._wanted.keys()))
-            may_remove = any(key.version for key in self._held.entries.keys() - self._wanted.keys())
-            self._depends_on_records = may_add or may_remove
 
     def _scan_records(self, scan: UsageScan, check: str) -> Steps[list[MirrorProblem]]:
         """Continue to collect the ids in the mirrored topics. Return why the result is incomplete, if it is."""
@@ -219,7 +216,8 @@ class SchemaSync:
     def _write(self, stored: SelectionCheckpoint, scan: UsageScan, *, may_remove: bool) -> bool:
         """Append the changed entries and a checkpoint. Return whether anything was appended."""
         held = self._held.entries
-        unwanted = [key for key in held if key not in self._wanted]
+        wanted = self._selected.entries
+        unwanted = [key for key in held if key not in wanted]
         start_offset = stored.start_offset
         records = [SchemasRecord(CHECKPOINT_KEY, stored.encode())] if self._held.checkpoint != stored.encode() else []
         if may_remove and (unwanted or self._held.last_tombstone >= start_offset):
@@ -229,9 +227,7 @@ class SchemaSync:
             records += [SchemasRecord(held[key].key, None) for key in unwanted]
             start_offset = self.target.log.end_offset + len(records)
             held = {}
-        records += [
-            SchemasRecord(entry.key, entry.value) for key, entry in self._wanted.items() if held.get(key) != entry
-        ]
+        records += [SchemasRecord(entry.key, entry.value) for key, entry in wanted.items() if held.get(key) != entry]
         checkpoint = replace(
             stored,
             source_offset=self._offered.position,

@@ -25,12 +25,15 @@ class SourcePartition(NamedTuple):
 
 
 class SourceReader:
-    """Reads the partitions of some topics from their leaders. Its steps raise SyncFailed if a request fails."""
+    """Reads the partitions of some topics from their leaders. It raises SyncFailed if one cannot be read."""
 
     def __init__(self, env: NodeEnvironment, source: MirrorSource, topics: Iterable[MetadataResponseTopic]) -> None:
         self._env = env
         self._source = source
         self._topics = {topic.name or "": topic for topic in topics}
+        for name, topic in self._topics.items():
+            if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                _require_success(name, topic.error_code)  # otherwise, the topic would look empty
         self.leaders = {
             SourcePartition(name, partition.partition_index): partition.leader_id
             for name, topic in self._topics.items()

@@ -12,7 +12,14 @@ from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.server.mirror import metadata_sync
 from moldau.serialization.wire_format import prefix
 from tests.support.brokers.threaded_broker import ThreadedBroker
-from tests.support.mirrors import mirror_control, schema_record, start_mirror, stored_schemas, wait_until_caught_up
+from tests.support.mirrors import (
+    mirror_control,
+    promote_mirror,
+    schema_record,
+    start_mirror,
+    stored_schemas,
+    wait_until_caught_up,
+)
 from tests.support.security.authorized_broker import SETTINGS
 from tests.support.waiting import TIMEOUT_S, wait_until
 
@@ -47,11 +54,17 @@ def sites(tmp_path):
         yield SimpleNamespace(old=old.bootstrap, new=new.bootstrap, write=write, schemas=schemas)
 
 
-def test_ids_count_only_with_the_scan_and_a_replaced_schema_stops_the_selection(sites):
-    start_mirror(sites.new, sites.old, MIRROR | {"schemas.scan": "false"})
-    assert "com.Order" not in sites.schemas()
+def test_a_used_schema_needs_a_setting_and_a_replaced_schema_stops_the_selection(sites):
+    start_mirror(sites.new, sites.old, MIRROR)
     with mirror_control(sites.new) as control:
-        control.alter({"schemas.scan": "true"})
+
+        def codes():
+            return [problem.code for problem in control.status().problems]
+
+        wait_until(lambda: codes() == ["unselected_schemas"], state=codes)
+        control.alter({"schemas.scan": "false"})
+        assert "com.Order" not in sites.schemas()
+        control.alter({"schemas.scan": "true", "schemas.subjects": "com.Order"})
         assert "com.Order" in sites.schemas()
         control.alter({"topics": ".*"})
         assert "blue-key" in sites.schemas()
@@ -74,3 +87,13 @@ def test_the_cleaning_of_a_raw_copy_is_repeated_if_it_ends_after_a_tombstone(sit
         assert "blue-key" in sites.schemas()
     text = sites.schemas()
     assert ("orders-key" in text, "com.Order" in text, "blue" in text) == (True, True, False)
+
+
+def test_a_mirror_after_a_promotion_says_that_it_adds_no_schemas(sites):
+    start_mirror(sites.new, sites.old, MIRROR | {"schemas.scan": "false"})
+    notes = str(wait_until_caught_up(sites.new).notes)
+    assert ("also for topics that move later" in notes, "adds none" in notes) == (True, False)
+    promote_mirror(sites.new)
+    settings = {"tenant": "red", "topics": "payments", "topics.exclude": "_schemas"}
+    start_mirror(sites.new, sites.old, settings, name="second")
+    assert "adds none" in str(wait_until_caught_up(sites.new, name="second").notes)

@@ -1,7 +1,9 @@
-"""A tenant gets the schemas of its mirrored topics, and those that its records use."""
+"""A tenant gets the schemas of its mirrored topics, and keeps those that its records use."""
 
 import random
+import shlex
 import uuid
+from dataclasses import replace
 
 import pytest
 
@@ -12,6 +14,7 @@ from moldau.core.protocol.stored.schemas import KeyType, SchemasKey, encode
 from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
 from moldau.core.server.mirror.schemas.schema_log import SchemaLog
 from moldau.core.server.mirror.schemas.selection import SchemaSelection
+from moldau.core.server.mirror.schemas.selection_problems import selection_problems
 from moldau.core.server.mirror.schemas.usage_scan import schema_ids
 from moldau.registry.store.state import RegistryState
 from moldau.serialization.wire_format import VALUE_HEADER, prefix
@@ -58,8 +61,12 @@ SOURCE = replayed(
 SELECTED = {("currency", 1), ("money", 1), ("red-value", 1), ("alias-target-key", 1), ("red-com.Refund", 1)}
 
 
+def selection(used_ids=(), held=None, source=SOURCE, mirror=MIRROR):
+    return SchemaSelection((mirror,), frozenset({"red"}), frozenset(used_ids)).apply(source, held or {})
+
+
 def select(used_ids=(), held=None, source=SOURCE):
-    return SchemaSelection((MIRROR,), frozenset({"red"}), frozenset(used_ids)).apply(source, held or {})
+    return selection(used_ids, held, source).entries
 
 
 def versions(entries):
@@ -71,13 +78,35 @@ def test_references_alias_targets_and_own_settings_come_with_a_subject():
     assert {key.name for key in select() if not key.version} == {None, "red-key", "red-value"}
 
 
-def test_an_id_adds_one_subject_that_is_named_after_a_record():
-    assert versions(select({7, 11})) == SELECTED | {("com.Order", 1), ("com.Order", 2)}
+def test_an_id_adds_nothing_and_is_reported():
+    result = selection({3, 4, 6, 7, 11})
+    assert result.entries == select()
+    assert result.needed == ["com.Order", "money", "blue-value"]
 
 
-def test_an_id_keeps_the_schema_of_another_topic_but_does_not_add_it():
-    assert versions(select({6})) == SELECTED
-    assert versions(select({6}, held=SOURCE)) == SELECTED | {("blue-value", 1)}
+def test_an_id_keeps_what_the_tenant_has():
+    result = selection({6, 7}, held=SOURCE)
+    assert versions(result.entries) == SELECTED | {("blue-value", 1), ("com.Order", 1), ("com.Order", 2)}
+    assert (result.kept, result.needed) == (["com.Order", "blue-value"], [])
+    assert select({6, 7}, held=result.entries) == result.entries
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_kept_subject_gets_no_new_schema(version):
+    later = {**SOURCE, **replayed([schema_record("com.Order", 12, version)]).entries}
+    result = selection({7, 12}, held=SOURCE, source=later)
+    assert {entry.id for key, entry in result.entries.items() if key.name == "com.Order"} - {8} == {7}
+    assert result.needed == ["com.Order"]
+
+
+def test_the_suggested_command_adds_the_needed_subjects_to_the_setting():
+    before = replace(MIRROR, subjects="money")
+    problem, advice, others = selection_problems("old", before, selection({6, 7}, mirror=before))
+    assert (problem.is_note, problem.text.rpartition(": ")[2]) == (False, "com.Order, blue-value")
+    assert others.text.endswith(": :.blue:com.Other, blue-com.Order, red-secret-value")
+    pattern = shlex.split(advice.text.split("`")[1])[-1].removeprefix("schemas.subjects=")
+    added = versions(selection({6, 7}, mirror=replace(MIRROR, subjects=pattern)).entries) - SELECTED
+    assert {name for name, _ in added} == {"money", "com.Order", "blue-value"}
 
 
 def test_a_schema_that_the_source_has_deleted_stays_as_soft_deleted():
