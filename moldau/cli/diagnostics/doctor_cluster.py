@@ -38,6 +38,7 @@ from moldau.client.diagnostics.cluster_health import (
     partition_health,
     remote_fault,
     spare_voters,
+    voter_fault,
 )
 from moldau.client.diagnostics.connectivity import (
     PROBE_TIMEOUT_S,
@@ -330,18 +331,22 @@ def voters(quorum: QuorumInfo) -> Iterator[CheckResult]:
     members = quorum.voters
     if len(members) < 2:
         return
-    silent = list(map(str, quorum.silent_voters))
+    silent = ", ".join(map(str, quorum.silent_voters))
     spare = spare_voters(quorum)
-    text = f"{len(members)} voters, of which {spare or 'none'} may {'still ' if silent else ''}fail"
-    if silent:
+    fault = voter_fault(quorum)
+    tolerance = f"{len(members)} voters, of which {spare or 'none'} may"
+    if fault is Fault.SILENT_CONTROLLER:
         hint = "start that voter, or remove it with `moldau cluster leave`"
-        yield _fault("quorum", Fault.SILENT_CONTROLLER, f"{text}: voter {', '.join(silent)} does not fetch", hint)
+        yield _fault("quorum", fault, f"{tolerance} still fail: voter {silent} does not fetch", hint)
+    elif fault and spare:
+        hint = "check again in a few seconds, before you stop another node"
+        yield _fault("quorum", fault, f"{tolerance} fail: voter {silent} is late", hint)
     else:
         hint = (
             "the cluster stops if either voter fails: add a third voter with "
             "`moldau serve --join BROKER --listener HOST:PORT --listener CONTROLLER://HOST:PORT`"
         )
-        yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
+        yield check_result("quorum", f"{tolerance} fail", None if spare else CheckStatus.WARN, hint)
 
 
 def dead_letters(connection: Connection) -> Iterator[CheckResult]:

@@ -17,6 +17,7 @@ from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.model import PartitionKey
 
 DISK_LOW = 0.1  # the free fraction below which a disk is reported
+_LATE_MAX_MS = 10_000  # a voter that is silent for less may only be restarting
 
 
 class Level(StrEnum):
@@ -47,6 +48,7 @@ class Fault(Enum):
     UNDER_REPLICATED = "under_replicated", Level.WARNING, True
     SILENT_CONTROLLER = "silent_controller", Level.WARNING, True
     REMOTE_PURGE = "remote_purge", Level.WARNING, True
+    LATE_CONTROLLER = "late_controller", Level.NOTICE, True
     DISK_LOW = "disk_low", Level.NOTICE, False
 
     def __init__(self, code: str, level: Level, is_unhealthy: bool) -> None:
@@ -87,12 +89,23 @@ def controller_fault(state: ClusterState, quorum: QuorumInfo | None) -> Fault | 
         return Fault.NO_CONTROLLER if state.controller < 0 else None
     if quorum.leader < 0:
         return Fault.NO_CONTROLLER
-    return Fault.SILENT_CONTROLLER if quorum.silent_voters else None
+    return voter_fault(quorum)
+
+
+def voter_fault(quorum: QuorumInfo) -> Fault | None:
+    """Judge the voters of a quorum that has a leader."""
+    if _lost_voters(quorum):
+        return Fault.SILENT_CONTROLLER
+    return Fault.LATE_CONTROLLER if quorum.silent_voters else None
 
 
 def spare_voters(quorum: QuorumInfo) -> int:
-    """Return how many more voters may fail before the quorum loses its majority."""
-    return max(0, (len(quorum.voters) - 1) // 2 - len(quorum.silent_voters))
+    """Return how many more voters may fail before the quorum loses its majority. A late voter has not failed."""
+    return max(0, (len(quorum.voters) - 1) // 2 - len(_lost_voters(quorum)))
+
+
+def _lost_voters(quorum: QuorumInfo) -> list[int]:
+    return [voter.id for voter in quorum.voters if not 0 <= voter.silent_ms <= _LATE_MAX_MS]
 
 
 def disk_fault(disk: LogDirDescription) -> Fault | None:

@@ -128,7 +128,8 @@ def test_a_controller_that_is_gone_is_not_healthy(
 @pytest.mark.parametrize(
     ("facts", "code", "is_healthy", "of_doctor", "of_console"),
     [
-        ({"quorum": quorum_of(0, 0, 7000)}, "silent_controller", False, "warn", "WARNING"),
+        ({"quorum": quorum_of(0, 0, 7000)}, "late_controller", False, "ok", "WARNING"),
+        ({"quorum": quorum_of(0, 0, 10_001)}, "silent_controller", False, "warn", "WARNING"),
         ({"quorum": LEADERLESS}, "no_controller", False, "fail", "PROBLEM"),
         ({"partition": PartitionInfo(0, -1, (1, 2), ())}, "leaderless", False, "fail", "PROBLEM"),
         ({"partition": PartitionInfo(0, 1, (1, 2), (1,))}, "last_replica", False, "warn", "PROBLEM"),

@@ -245,6 +245,8 @@ def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -
         ([], []),
         ([5], [(CheckStatus.WARN, "2 voters, of which none may fail")]),
         ([5, 5], [(CheckStatus.OK, "3 voters, of which 1 may fail")]),
+        ([7000], [(CheckStatus.WARN, "2 voters, of which none may fail")]),
+        ([5, 7000], [(CheckStatus.OK, "3 voters, of which 1 may fail: voter 3 is late")]),
         ([5, 60_000], [(CheckStatus.WARN, "3 voters, of which none may still fail: voter 3 does not fetch")]),
     ],
 )
