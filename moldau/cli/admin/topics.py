@@ -104,7 +104,7 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
     """Show partitions, offsets and configs.
 
     For a tiered topic, it also shows the first offset on the leader's disk, the bytes on the disks of all replicas, and
-    the bytes in remote storage.
+    the bytes in remote storage. Without the right describe-configs, the configs are left out.
 
     \b
     Example:
@@ -113,9 +113,9 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
     cluster = Admin(connection)
     described = []
     for item in cluster.topics(names):
-        configs = [config for config in cluster.topic_configs(item.name) if all_configs or config.own]
+        configs = cluster.topic_configs(item.name) if all_configs else _own_configs(cluster, item.name)
         described.append(_topic_details(cluster, item, configs))
-    if tiered := [page for page in described if page["configs"].get("remote.storage.enable", "").lower() == "true"]:
+    if tiered := list(filter(_is_tiered, described)):
         _add_tiered_sizes(connection, tiered)
     if output == "table":
         for page in described:
@@ -385,7 +385,19 @@ def _topic_row(item: TopicDescription) -> dict[str, Any]:
     }
 
 
-def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription]) -> dict[str, Any]:
+def _own_configs(cluster: Admin, name: str) -> list[ConfigDescription] | None:
+    """Return the configs that are set on a topic. If the user may not read them, print a note and return None."""
+    with suppress_codes(KafkaException, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+        return [config for config in cluster.topic_configs(name) if config.own]
+    message(f"note: the configs are not shown; they require describe-configs on topic {name}")
+    return None
+
+
+def _is_tiered(details: dict[str, Any]) -> bool:
+    return str((details["configs"] or {}).get("remote.storage.enable")).lower() == "true"
+
+
+def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription] | None) -> dict[str, Any]:
     """Return a topic's partitions, offsets and configs for `topic describe`."""
     starts, ends = cluster.offsets(item.keys, latest=False), cluster.offsets(item.keys, latest=True)
     partitions = [
@@ -405,7 +417,7 @@ def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigD
         "internal": item.internal,
         "replication_factor": item.replication_factor,
         "partitions": partitions,
-        "configs": {config.name: config.value for config in configs},
+        "configs": None if configs is None else {config.name: config.value for config in configs},
     }
 
 
@@ -427,12 +439,13 @@ def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> N
 
 def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
     yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
-    mirror = item["configs"].get(MIRROR)
+    configs = item["configs"] or {}
+    mirror = configs.get(MIRROR)
     if mirror == HIDDEN_MIRROR:
         yield "  This topic is a read-only copy until the cluster's operator promotes it."
     elif mirror:
         yield f"  This topic is a read-only copy: see `moldau mirror status {mirror}`."
-    for name, value in item["configs"].items():
+    for name, value in configs.items():
         yield f"  {name}={value}"
     tiered = [column for column in _TIERED_COLUMNS if any(column in row for row in item["partitions"])]
     yield from table(("partition", "leader", "replicas", "isr", "start", "end", *tiered), item["partitions"])

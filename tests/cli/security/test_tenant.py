@@ -145,6 +145,18 @@ def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
     assert "sasl.password" not in moldau(f"topic list {blue}", Exit.DENIED)
 
 
+@pytest.mark.slow
+def test_a_reader_describes_its_topic_without_the_configs(moldau: Shell, site: Site) -> None:
+    site.add_user("blue/ann")
+    moldau("topic create blue.orders")
+    moldau("role grant reader blue/ann --topic orders")
+    describe = f"topic describe orders --command-config {site.properties('blue/ann', Path('ann.properties'))}"
+    assert "they require describe-configs" in moldau(describe)
+    described = moldau.json(describe)
+    assert (described["configs"], described["partitions"][0]["end"]) == (None, 0)
+    moldau(f"{describe} --all-configs", Exit.DENIED)
+
+
 def test_a_suspended_tenant_cannot_log_in(moldau: Shell, site: Site) -> None:
     moldau("tenant suspend blue")
     assert [each["state"] for each in moldau.json("tenant list")] == ["suspended"]
