@@ -1,16 +1,18 @@
 """Provides a connection to MySQL or MariaDB that ends when it falls silent.
 
-PyMySQL has no public way to reach its socket.
+PyMySQL has no public way to reach a socket that it has opened, so the connection opens its own and passes it in.
 """
 
 from __future__ import annotations
 
+import socket
 import weakref
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
 import pymysql
+from pymysql.constants import CR
 from pymysql.cursors import SSCursor
 
 from moldau.worker.liveness import tcp
@@ -28,24 +30,38 @@ AND COALESCE(STATE, '') NOT IN ('Sending to client', 'Writing to net')
 class WatchedConnection(pymysql.Connection):
     """A connection with TCP keepalive and a watch for silence. Create it with `defer_connect`."""
 
-    _sock: Any
-
     def __init__(self, **arguments: Any) -> None:
         self._arguments = arguments
         self.open_calls = 0
+        self._descriptor: int | None = None  # None for a Unix socket
         super().__init__(**arguments)
 
     def connect(self, sock: Any = None) -> None:
+        if sock is None and not self.unix_socket:
+            sock = self._open_socket()
+        # TLS replaces the socket object, but keeps its descriptor.
+        self._descriptor = None if sock is None else sock.fileno()
         session = _Session(self, self._arguments)
         with self._calling():
             watch(session, f"MySQL at {self.host}:{self.port}")
             super().connect(sock)
-        tcp.keep_alive(self._sock)
         with suppress(pymysql.Error), self.cursor() as cursor:  # a server that only imitates MySQL may reject this
             cursor.execute(_IDENTITY)
             id, *session.server = cursor.fetchone()
             if int(id) == self.thread_id():  # type: ignore[no-untyped-call]
                 session.id = int(id)
+
+    def _open_socket(self) -> socket.socket:
+        """Connect with TCP. Raise the same kind of error as the driver if that fails."""
+        source = None if self.bind_address is None else (self.bind_address, 0)
+        try:
+            link = socket.create_connection((self.host, self.port), self.connect_timeout, source)
+        except OSError as error:
+            text = f"Can't connect to MySQL server on {self.host!r} ({error})"
+            raise pymysql.OperationalError(CR.CR_CONN_HOST_ERROR, text) from error
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        tcp.keep_alive(link)
+        return link
 
     def query(self, sql: Any, unbuffered: bool = False) -> int:
         with self._calling():
@@ -64,8 +80,7 @@ class WatchedConnection(pymysql.Connection):
 
     def waiting_socket(self) -> int | None:
         """Return the socket's descriptor during a call, and otherwise None."""
-        link = self._sock
-        return link.fileno() if link is not None and self.open_calls else None
+        return self._descriptor if self.open and self.open_calls else None
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
