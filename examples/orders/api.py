@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -15,15 +15,7 @@ from stock import STOCK, Receive, Reserve
 from store import DATA, STORE
 from views import VIEW
 
-from moldau.eventstore import (
-    Conflict,
-    KeysUnavailable,
-    Position,
-    SubjectForgotten,
-    Transaction,
-    Unreachable,
-    ViewTimeout,
-)
+from moldau.eventstore import Conflict, KeysUnavailable, SubjectForgotten, Transaction, Unreachable, ViewTimeout
 
 DATABASE = create_engine(f"sqlite:///{DATA / 'view.db'}")
 
@@ -112,14 +104,9 @@ async def show_page(_order: Id) -> FileResponse:
 
 @app.get("/orders/{order}/changes")
 async def follow_order(order: Id) -> EventSourceResponse:
-    async def states() -> AsyncIterator[str]:
-        async with aclosing(STORE.subscribe(after=await STORE.end(), streams=[f"order-{order}"])) as events:
-            while True:
-                state, version = await STORE.load(ORDERS, f"order-{order}")
-                yield json.dumps({"status": state.status, "version": version})
-                await anext(events)
-
-    return EventSourceResponse(states())
+    states = STORE.follow(ORDERS, f"order-{order}")
+    messages = (json.dumps({"status": state.status, "version": version}) async for state, version in states)
+    return EventSourceResponse(messages)
 
 
 @app.get("/customers/{customer}/orders")
@@ -127,7 +114,7 @@ def list_orders(customer: Id, after: str | None = None) -> list[dict[str, Any]]:
     """From the view. With the `position` of a write as `after`, the list includes that write."""
     if after is not None:
         try:
-            VIEW.wait_for_sync(Position.parse(after), DATABASE)
+            VIEW.wait_for_sync(after, DATABASE)
         except ValueError as error:  # it is not a position of this store
             raise HTTPException(422, str(error)) from None
     with DATABASE.connect() as database:

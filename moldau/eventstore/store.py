@@ -604,6 +604,35 @@ class Store:
         """
         return self._follow(new_subscriber(streams, buffer_bytes, retry=retry), after)
 
+    async def follow(self, decider: Decider[Any, S], stream: str | UUID) -> AsyncGenerator[tuple[S, int]]:
+        """Yield the state of a stream at once, and again whenever the stream has new events.
+
+        A slow reader skips to the newest state. This uses `subscribe`, so thousands of readers can follow streams.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream, which need not exist yet.
+
+        Yields:
+            The state and the version, as `load` returns them.
+
+        Raises:
+            StreamDeleted: The stream was deleted.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            EventsLost: The store has lost events, for example in a restore.
+            Unreachable: The broker did not respond while a state was loaded.
+        """
+        # The position is taken before the first load, so that no event falls between the two.
+        async with aclosing(self.subscribe(after=await self.end(), streams=[stream])) as events:
+            while True:
+                state, version = await self.load(decider, stream)
+                yield state, version
+                async for recorded in events:
+                    if recorded.version > version:
+                        break
+                else:
+                    return
+
     async def _follow(self, subscriber: Subscriber, after: Position | None) -> AsyncGenerator[Recorded]:
         async with aclosing(self._live.follow(subscriber, after)) as lists:
             async for events in lists:

@@ -555,6 +555,26 @@ class SyncStore:
             for events in lists:
                 yield from events
 
+    def follow(self, decider: Decider[Any, S], stream: str | UUID) -> Generator[tuple[S, int]]:
+        """Yield the state of a stream at once, and again whenever the stream has new events.
+
+        A slow reader skips to the newest state. This uses `subscribe`, so thousands of readers can follow streams.
+
+        Args:
+            decider: The functions that build the state.
+            stream: The name of the stream, which need not exist yet.
+
+        Yields:
+            The state and the version, as `load` returns them.
+
+        Raises:
+            StreamDeleted: The stream was deleted.
+            UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            EventsLost: The store has lost events, for example in a restore.
+            Unreachable: The broker did not respond while a state was loaded.
+        """
+        return self._follow(lambda store: store.follow(decider, stream))
+
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> Generator[Batch]:

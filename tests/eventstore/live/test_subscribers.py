@@ -13,6 +13,7 @@ import pytest
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.eventstore import (
+    Decider,
     Deleted,
     EventsLost,
     ForeignPosition,
@@ -20,6 +21,7 @@ from moldau.eventstore import (
     Personal,
     Position,
     Store,
+    StreamDeleted,
     SyncStore,
     UnknownEvent,
 )
@@ -231,3 +233,32 @@ def test_5000_subscribers_resume_at_once_with_a_few_descriptors(run):
             assert peak - before < 40
 
     run(case)
+
+
+BALANCE = Decider(lambda: 0, lambda *_: [], lambda balance, event: balance + event.amount)
+
+
+def test_a_follower_gets_each_newest_state_once_until_the_stream_is_deleted():
+    async def case(store, _):
+        states = store.follow(BALANCE, "a")
+        assert await anext(states) == (0, 0)
+        await store.append("a", [Deposited(1), Deposited(2)])
+        assert await anext(states) == (3, 2)
+        waiting = asyncio.ensure_future(anext(states))
+        await store.append("b", [Deposited(9)])
+        for _ in range(100):
+            await asyncio.sleep(0)
+        await store.append("a", [Deposited(4)])
+        assert await waiting == (7, 3)
+        await store.delete("a")
+        with pytest.raises(StreamDeleted):
+            await anext(states)
+
+    with_store(case)
+
+
+def test_a_sync_store_follows_a_state():
+    with SyncStore("t", [Deposited], log=MemoryLog()) as store, closing(store.follow(BALANCE, "a")) as states:
+        assert next(states) == (0, 0)
+        store.append("a", [Deposited(5)])
+        assert next(states) == (5, 1)

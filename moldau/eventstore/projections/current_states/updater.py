@@ -99,7 +99,7 @@ class StateUpdater:
                 return
         except Exception as error:
             if is_outage(error) or isinstance(error, OperationalError):
-                raise  # The runner retries these.
+                raise  # The masks are not the cause, so the row may still be computed later.
             self._report_dropped(stream, error)
         await database.run_sync(self.tables.remove, [stream])
 
