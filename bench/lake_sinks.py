@@ -121,13 +121,15 @@ class LogsToLake:
 
 
 def _log_record(number: int) -> bytes:
+    # The loop takes its columns from the first record that it reads, so each partition begins with an error.
+    is_error = number // _PARTITIONS % 20 == 0
     record = {
         "timestamp": 1_773_478_800_000 + number,
-        "severity": "info" if number % 20 else "error",
+        "severity": "error" if is_error else "info",
         "message": f"GET /orders/{number} was answered for customer {number % 9973}",
         "host": f"web-{number % 7}",
         "order": number,
-        "status": 200 if number % 20 else 503,
+        "status": 503 if is_error else 200,
         "duration_ms": number % 1000 / 8,
     }
-    return msgspec.json.encode(record if number % 20 else record | {"error": "the upstream server timed out"})
+    return msgspec.json.encode(record | {"error": "the upstream server timed out"} if is_error else record)
