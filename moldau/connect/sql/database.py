@@ -6,7 +6,7 @@ import re
 import time
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
 from itertools import chain
@@ -105,15 +105,15 @@ class SqlTable:
         self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
-    def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
-        """Return a hashable value for each key in `rows`. Two values are equal if their keys select the same row.
+    def identities(self, keys: Sequence[str], columns: Sequence[Sequence[Any]]) -> Sequence[Hashable]:
+        """Return a hashable value for each row. Two values are equal if their keys select the same row.
 
-        The values must already be converted for their columns, and the columns must be in `traits.comparable`.
+        `columns` has the values of each column in `keys`. The values must already be converted for their columns, and
+        the columns must be in `traits.comparable`.
         """
-        forms = [_identity_of(self.columns[key]) for key in keys]
-        if not any(forms):
-            return list(map(tuple, rows))
-        return [tuple(to(value) if to else value for to, value in zip(forms, row, strict=True)) for row in rows]
+        forms = (_identity_of(self.columns[key]) for key in keys)
+        normal = [list(map(to, values)) if to else values for to, values in zip(forms, columns, strict=True)]
+        return normal[0] if len(normal) == 1 else list(zip(*normal, strict=True))
 
     def column(self, field: str) -> str | None:
         """Return the column for a field name, or None. An exact match wins over a case-insensitive one."""

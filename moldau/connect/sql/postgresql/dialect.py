@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, time, timedelta
 from functools import partial
@@ -407,8 +407,7 @@ class PostgreSQL(Database):
         if len(rows) < _STAGE_ROWS or not in_bulk or (update_first and not is_independent):
             self._upsert_each(table, columns, keys, rows, update_first)
             return
-        places = [columns.index(key) for key in keys]
-        identities = table.identities(keys, zip(*(map(itemgetter(place), rows) for place in places), strict=True))
+        identities = _identities(table, columns, keys, rows)
         if len(set(identities)) == len(rows):
             self._upsert_staged(table, columns, keys, rows, update_first)
         elif is_independent and not update_first and _can_be_replaced(table, columns, rows):
@@ -469,8 +468,7 @@ class PostgreSQL(Database):
         if not others:
             return
         if len(rows) >= _STAGE_ROWS and table.traits.can_stage and table.traits.is_independent(keys):
-            places = [columns.index(key) for key in keys]
-            identities = table.identities(keys, ([row[place] for place in places] for row in rows))
+            identities = _identities(table, columns, keys, rows)
             if len(set(identities)) == len(rows):
                 self._stage(table, columns, rows, [self._staged_update(table, others, keys)])
                 return
@@ -594,6 +592,11 @@ class PostgreSQL(Database):
 def _can_conflict(table: SqlTable, keys: Sequence[str]) -> bool:
     """Return whether an INSERT can use ON CONFLICT. It cannot for a view or a deferrable key."""
     return not table.traits.is_view and frozenset(keys) not in table.traits.deferrable
+
+
+def _identities(table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Sequence[Hashable]:
+    """Return a value for each row's key, which is equal for keys that select the same stored row."""
+    return table.identities(keys, [list(map(itemgetter(columns.index(key)), rows)) for key in keys])
 
 
 def _can_be_replaced(table: SqlTable, columns: Sequence[str], rows: Rows) -> bool:

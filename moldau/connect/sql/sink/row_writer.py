@@ -13,7 +13,7 @@ from dataclasses import replace
 from datetime import UTC
 from functools import cache, partial
 from itertools import chain, compress, groupby
-from operator import attrgetter, itemgetter
+from operator import attrgetter, is_, itemgetter
 from typing import Any
 
 import sqlalchemy as sa
@@ -682,7 +682,8 @@ class RowWriter:
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
         key_columns = [table.column(key) or key for key in keys] if is_keyed else []
         if forms and forms.count(forms[0]) < len(forms) and table.traits.is_independent(key_columns):
-            identities = table.identities(*keys_at(range(len(forms)))) if is_keyed else None
+            converted = self._converted(table, keys, map(key_of, keys)) if is_keyed else None
+            identities = None if converted is None else table.identities(list(converted), list(converted.values()))
             groups = statement_groups.by_key(forms, identities)
         else:
             groups = statement_groups.runs(forms)
@@ -839,14 +840,21 @@ class RowWriter:
 
         Fields without a column are left out and counted. The fields in `fitting` are known to fit, and are not checked.
         """
+        # `zip(*rows)` would create an iterator for each row.
+        given = [list(map(itemgetter(index), rows)) for index in range(len(fields))]
+        columns = self._converted(table, fields, given, fitting)
+        is_unchanged = len(columns) == len(given) and all(map(is_, columns.values(), given))
+        return list(columns), rows if is_unchanged else list(zip(*columns.values(), strict=True))
+
+    def _converted(
+        self, table: SqlTable, fields: Sequence[str], given: Iterable[Sequence[Any]], fitting: Collection[str] = ()
+    ) -> dict[str, Sequence[Any]]:
+        """Do the work of `_columns` for the values of each field. Return the converted values by column."""
         columns: dict[str, Sequence[Any]] = {}
         zone = self._options.zone
-        is_unchanged = True
-        for index, field in enumerate(fields):
-            values = list(map(itemgetter(index), rows))  # `zip(*rows)` would create an iterator for each row
+        for field, values in zip(fields, given, strict=True):
             column = table.column(field)
             if column is None:
-                is_unchanged = False
                 # The field is either an optional log field, or has been null so far and therefore has no type.
                 omitted = self.omitted if self._tables.room(table) else self.crowded_out
                 omitted[table.name, field] += sum(value is not None for value in values)
@@ -858,8 +866,7 @@ class RowWriter:
                 columns[column] = local if field in fitting else self._fitted(table, column, local)
             except ValueError as error:
                 raise ValueError(f"{field}: {error}") from None
-            is_unchanged = is_unchanged and columns[column] is values
-        return list(columns), rows if is_unchanged else list(zip(*columns.values(), strict=True))
+        return columns
 
     def _fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Convert values for a column. If rounding is allowed, round and count the values that need it."""

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import compress, groupby, repeat
+from operator import ne, not_
+from statistics import mode
 from typing import Any, NamedTuple
+
+_SAMPLE_CHANGES = 100
 
 
 class RowChange(NamedTuple):
@@ -29,22 +33,23 @@ def by_key(forms: Sequence[Form], keys: Sequence[Hashable] | None) -> list[list[
 
     This is valid only for a table whose rows do not affect each other.
     """
-    # A change's step is the number of times that its key has switched forms. Most keys occur only once, and stay at 0.
-    steps: list[dict[Form, list[int]]] = [{}]
-    later_steps: dict[Hashable, int] = {}
-    last_forms: dict[Hashable, Form] = {}
-    for index, key in enumerate(keys or range(len(forms))):
+    # A change's step is the number of times that its key has switched forms. Only a key with a change of a rare form
+    # can switch, so the changes of all other keys go straight into the first statement of the usual form.
+    keys = keys or range(len(forms))
+    usual = mode(forms[:_SAMPLE_CHANGES]) if forms else None
+    unusual_keys = set(compress(keys, map(ne, forms, repeat(usual))))
+    may_switch = list(map(unusual_keys.__contains__, keys))
+    steps: list[dict[Form, list[int]]] = [{usual: list(compress(range(len(forms)), map(not_, may_switch)))}]
+    last: dict[Hashable, tuple[Form, int]] = {}  # the form and the step of each key's latest change
+    for index in compress(range(len(forms)), may_switch):
         form = forms[index]
-        step = 0
-        if key in last_forms:
-            step = later_steps[key] = later_steps.get(key, 0) + (form != last_forms[key])
-            if step == len(steps):
-                steps.append({})
-        last_forms[key] = form
-        if (group := steps[step].get(form)) is None:
-            group = steps[step][form] = []
-        group.append(index)
-    return [group for groups in steps for group in groups.values()]
+        last_form, step = last.get(keys[index], (form, 0))
+        step += form != last_form
+        if step == len(steps):
+            steps.append({})
+        last[keys[index]] = form, step
+        steps[step].setdefault(form, []).append(index)
+    return [group for groups in steps for group in sorted(map(sorted, groups.values())) if group]
 
 
 def without_repeats(keys: Sequence[Hashable]) -> Iterator[slice]:

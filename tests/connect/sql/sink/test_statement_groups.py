@@ -94,6 +94,17 @@ def test_a_partial_upsert_keeps_not_null_columns(target: Target, count: int) -> 
     assert target.sql("SELECT a, b, count(*) FROM t GROUP BY a, b") == [(5, 1, count)]
 
 
+def test_grouping_keeps_each_change_and_the_order_of_each_key() -> None:
+    chance = random.Random(0)
+    for size in range(60):
+        forms = chance.choices([("a",), None, ("b",)], [5, 1, 1], k=size)
+        keys = chance.choices(range(12), k=size)
+        groups = by_key(forms, keys)
+        assert all(len({forms[index] for index in group}) == 1 for group in groups)
+        applied = [index for group in groups for index in group]
+        assert sorted(applied, key=keys.__getitem__) == sorted(range(size), key=keys.__getitem__)
+
+
 def test_only_the_changes_of_one_key_keep_their_order() -> None:
     write, delete = ("a",), None
     assert by_key([write, delete, write, write], [1, 1, 2, 1]) == [[0, 2], [1], [3]]
