@@ -2,8 +2,8 @@
 
     python -m bench.peers.change_loop BOOTSTRAP TOPIC DATABASE_URL [plain | schemas | avro REGISTRY_URL]
 
-The loop has the sink's batch size and fetch settings. It writes only the last change of each key in a batch, and stores
-its offsets in the same transaction. It reads no headers, and checks no types. It calls fastavro directly for Avro.
+The loop has the sink's fetch settings and usual batch size. It writes only the last change of each key in a batch, and
+stores its offsets in the same transaction. It reads no headers, and checks no types. It calls fastavro for Avro.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def decoder(form: str, registry: str) -> Callable[[bytes], Any]:
 
 def main(bootstrap: str, topic: str, url: str, form: str = "plain", registry: str = "") -> None:
     decode = decoder(form, registry)
-    fetching = {"fetch.wait.max.ms": 100, "fetch.queue.backoff.ms": 10}
+    fetching = {"fetch.wait.max.ms": 100, "fetch.queue.backoff.ms": 10, "queued.max.messages.kbytes": 8192}
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "loop", "enable.auto.commit": False, **fetching})
     partitions = list(consumer.list_topics(topic, 30).topics[topic].partitions)
     consumer.assign([TopicPartition(topic, partition, 0) for partition in partitions])

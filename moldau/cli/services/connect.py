@@ -76,6 +76,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     start_part_log()
     raise_open_files_limit()
     keep_freed_memory()
+    # Arrow's own allocator returns freed memory to the kernel, which slows the Parquet and Iceberg sinks.
+    os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
     reduce_gc_frequency()
     collect_all_at_exit()
     contents = {name: Path(name).read_bytes() for name in files}

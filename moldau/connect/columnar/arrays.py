@@ -55,7 +55,7 @@ def _column(values: Sequence[Any], depth: int) -> Column:
     classes.discard(NoneType)
     only = classes.pop() if len(classes) == 1 else object
     if only is int or only in _SIMPLE:
-        return scalar_column(values, only)
+        return scalar_column(pa.array(values, pa.int64() if only is int else SCALARS[_SIMPLE[only]]), only)
     if only in (dict, list) and depth < DEPTH_MAX:
         nulls = pa.array([value is None for value in values], pa.bool_()) if has_nulls else None
         filled = [value or only() for value in values] if has_nulls else values
@@ -66,12 +66,11 @@ def _column(values: Sequence[Any], depth: int) -> Column:
     return Column(kind, column_types.array(values, kind))
 
 
-def scalar_column(values: Sequence[Any], kind: type) -> Column:
-    """Return a column of values that are None or have the class `kind`, which is int, str, float or bool."""
+def scalar_column(array: pa.Array, kind: type) -> Column:
+    """Return the column for an array whose values had the class `kind`, which is int, str, float or bool."""
     if kind is int:
-        array = pa.array(values, pa.int64())
         return Column(inferred(list(pc.min_max(array).as_py().values())), array)
-    return Column(ColumnType(_SIMPLE[kind]), pa.array(values, SCALARS[_SIMPLE[kind]]))
+    return Column(ColumnType(_SIMPLE[kind]), array)
 
 
 def _objects(rows: Sequence[Any], nulls: pa.Array | None, depth: int) -> Column:

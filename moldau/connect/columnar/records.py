@@ -20,11 +20,15 @@ class ColumnarSink:
 
 
 class PartitionColumn(NamedTuple):
-    """The values of a partition's records in one batch, with the first and the last offset."""
+    """The values of a partition's records in one batch, with the first and the last offset.
+
+    `part` decodes a slice of the records as a column of its own. It returns None if that is not possible.
+    """
 
     values: Column
     first: int
     last: int
+    part: Callable[[slice], PartitionColumn | None]
 
 
 class ColumnRecords(Sequence[SinkRecord]):

@@ -125,7 +125,7 @@ def _header(name: str, content: bytes | None) -> dict[str, str | None]:
 @dataclass
 class _OpenFile:
     stem: str
-    chunks: dict[str, list[bytes]]
+    chunks: dict[str, list[Any]]
     first: int
     last: int = 0
     records: int = 0

@@ -24,7 +24,7 @@ class Chunk(NamedTuple):
     """A group of encoded values. `shape` is the schema or type that a file needs to hold them."""
 
     shape: Any
-    content: bytes
+    content: Any  # bytes, or another object whose `len` is its size in bytes
 
 
 class FileFormat(Protocol):
@@ -46,7 +46,7 @@ class FileFormat(Protocol):
         del topic
         return shape
 
-    def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
+    def file(self, shape: Any, chunks: Sequence[Any]) -> bytes:
         """Return the content of a file with these chunks. The same chunks always give the same bytes."""
 
 

@@ -9,9 +9,11 @@ from __future__ import annotations
 import logging
 import pickle
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from moldau.connect.columnar import column_types
@@ -34,16 +36,31 @@ _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
 _ROW_GROUP_BYTES = 32 << 20
 _ARRAY_VALUES_MIN = 64  # Fewer values take less time and memory as a list than as an Arrow array.
+_ARRAY_OVERHEAD_BYTES = 512  # the memory that each column of an Arrow array takes besides its values
+# A column gets no dictionary if this share of its first values is distinct. A dictionary would then take half of the
+# time for writing, and make the file larger.
+_SAMPLE_ROWS = 1000
+_DISTINCT_SHARE = 0.99
 
 _ARROW_NAMES = {"bytes": "binary", "date": "date32"}  # The other simple types have the same name in Arrow.
 _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
+
+
+@dataclass(frozen=True)
+class _HeldColumn:
+    """The content of a chunk that is already an Arrow array."""
+
+    column: Column
+
+    def __len__(self) -> int:
+        return int(self.column.array.get_total_buffer_size() + self.column.kind.columns * _ARRAY_OVERHEAD_BYTES)
 
 
 class Parquet(FileFormat):
     """The format of Parquet files.
 
     A `Chunk` holds values that wait to be written. Here its `shape` is an Arrow type or a `ColumnType`. Its content is
-    a pickled list or Arrow array, which never leaves this process.
+    a `_HeldColumn`, or a pickled list or Arrow array that never leaves this process.
     """
 
     def __init__(self, settings: S3Settings) -> None:
@@ -58,7 +75,7 @@ class Parquet(FileFormat):
         self._known: dict[str, ColumnType] = {}
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
-        """Determine the Parquet type of the values, and pickle them until their file is written."""
+        """Determine the Parquet type of the values, and hold them until their file is written."""
         if schema is not None:
             try:
                 convert, arrow_type = self._mappers.get(schema), self._arrow_types.get(schema)
@@ -99,33 +116,70 @@ class Parquet(FileFormat):
             )
         return column_types.without_valueless(shape) if self._omits_valueless else shape
 
-    def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
+    def file(self, shape: Any, chunks: Sequence[bytes | _HeldColumn]) -> bytes:
         """Return a Parquet file with the chunks' values. `shape` has the column types."""
+        groups = _row_groups(chunks, shape)
+        first = next(groups)
         output = pa.BufferOutputStream()
-        with pq.ParquetWriter(output, _table([], shape).schema, compression=self._codec, store_schema=False) as writer:
-            tables, size = [], 0
-            for values in _slices(chunks, _SLICE_CELLS // shape.columns if isinstance(shape, ColumnType) else None):
-                tables.append(_table(values, shape))
-                size += tables[-1].nbytes
-                if size >= _ROW_GROUP_BYTES:
-                    writer.write_table(pa.concat_tables(tables))
-                    tables, size = [], 0
-            if tables:
-                writer.write_table(pa.concat_tables(tables))
+        with pq.ParquetWriter(
+            output, first.schema, compression=self._codec, store_schema=False, use_dictionary=_dictionary_columns(first)
+        ) as writer:
+            writer.write_table(first)
+            del first
+            for group in groups:
+                writer.write_table(group)
         return bytes(output.getvalue())
 
 
 def column_chunk(column: Column) -> Chunk:
     """Return the chunk for values that are already a column."""
-    return Chunk(column.kind, pickle.dumps(column.array))
+    return Chunk(column.kind, _HeldColumn(column))
 
 
-def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any] | pa.Array]:
-    """Unpickle the chunks, and yield their values in lists or arrays of limited size."""
+def _row_groups(chunks: Sequence[bytes | _HeldColumn], shape: Any) -> Iterator[pa.Table]:
+    """Yield the chunks' values as tables of limited size."""
+    tables = []
+    size = 0
+    for values in _slices(chunks, _SLICE_CELLS // shape.columns if isinstance(shape, ColumnType) else None):
+        tables.append(_table(values, shape))
+        size += tables[-1].nbytes
+        if size >= _ROW_GROUP_BYTES:
+            yield pa.concat_tables(tables)
+            tables = []
+            size = 0
+    if tables:
+        yield pa.concat_tables(tables)
+
+
+def _dictionary_columns(rows: pa.Table) -> list[str] | bool:
+    """Return the paths of the columns that get a dictionary, or True for all columns."""
+    if len(rows) < _SAMPLE_ROWS:
+        return True
+    sample = rows.slice(0, _SAMPLE_ROWS)
+    distinct = {
+        name
+        for name, column in zip(sample.column_names, sample.columns, strict=True)
+        if not (pa.types.is_nested(column.type) or column.null_count)
+        and pc.count_distinct(column).as_py() >= _SAMPLE_ROWS * _DISTINCT_SHARE
+    }
+    if not distinct:
+        return True
+    return [path for path in _column_paths(rows.schema) if path not in distinct]
+
+
+def _column_paths(schema: pa.Schema) -> list[str]:
+    """Return Parquet's paths of a schema's columns, including the nested ones."""
+    output = pa.BufferOutputStream()
+    pq.write_metadata(schema, output)
+    return [column.path for column in pq.read_metadata(output.getvalue()).schema]
+
+
+def _slices(chunks: Sequence[bytes | _HeldColumn], rows_max: int | None) -> Iterator[list[Any] | pa.Array]:
+    """Yield the values of the chunks in lists or arrays of limited size."""
     values: list[Any] = []
     size = 0
     for chunk in chunks:
-        content = pickle.loads(chunk)
+        content = chunk.column.array if isinstance(chunk, _HeldColumn) else pickle.loads(chunk)
         is_array = isinstance(content, pa.Array)
         if not is_array:
             values += content

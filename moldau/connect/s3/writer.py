@@ -21,6 +21,7 @@ from moldau.core.base.errors import MoldauError
 
 _FLUSH_MS = 60_000
 _COMMIT_FILES = 200  # Queued commits are merged if the merged commit has at most this many files.
+_COLUMN_FILE_RECORDS_MIN = 200  # Smaller files are built faster from records than by splitting a column.
 
 Reject = Callable[[SinkRecord, str], None]
 
@@ -95,18 +96,32 @@ class PartitionWriter:
         return runs
 
     def plan_column(self, column: PartitionColumn, now_ms: int) -> list[Run]:
-        """Return what `plan` would for these values, if they all go into one file. Otherwise return an empty list."""
+        """Return what `plan` would for these values, if each commit has one file. Otherwise return an empty list."""
         from moldau.connect.s3.parquet import column_chunk
 
         count = len(column.values.array)
-        room = self.settings.flush_size - self.buffer.records
+        size = self.settings.flush_size
+        room = size - self.buffer.records
         path = self.paths.common_directory(column.values, self.place.partition, now_ms)
-        if path is None or count > room or column.first < (self._offset or 0):
+        if path is None or room <= 0 or column.first < (self._offset or 0):
             return []
-        stem = self.paths.stem(self.place.topic, path, self.place, column.first)
-        chunks = {"values": column_chunk(column.values)}
-        piece = Piece((self.place.topic, path), stem, chunks, column.first, column.last, count)
-        return [Run([piece], now_ms, column.last + 1, ends_commit=count == room)]
+        if count > room and size < _COLUMN_FILE_RECORDS_MIN:
+            return []
+        # Each file's records are decoded again, because its columns and their types must depend only on these records.
+        spans = map(slice, [0, *range(room, count, size)], range(room, count + size, size))
+        parts = [column] if count <= room else list(map(column.part, spans))
+        runs = []
+        for index, part in enumerate(parts):
+            if part is None:
+                return []
+            records = len(part.values.array)
+            stem = self.paths.stem(self.place.topic, path, self.place, part.first)
+            chunks = {"values": column_chunk(part.values)}
+            piece = Piece((self.place.topic, path), stem, chunks, part.first, part.last, records)
+            following = parts[index + 1] if index + 1 < len(parts) else None
+            offset = following.first if following else part.last + 1
+            runs.append(Run([piece], now_ms, offset, ends_commit=records == (size if index else room)))
+        return runs
 
     def _ends(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[int]:
         """Return the indexes of the records before which a commit must end, because of a size or time limit.

@@ -17,6 +17,7 @@ from moldau.connect.columnar import json_columns
 from moldau.connect.columnar.arrays import plain_column
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.runtime.sink import sink_conversion
+from moldau.connect.s3 import writer
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.iceberg_lake import Lake
@@ -56,13 +57,14 @@ def content_of(rng: random.Random) -> bytes | None:
 
 def test_columns_equal_those_of_the_decoded_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(json_columns, "_SKIPPED_CALLS", 0)
+    monkeypatch.setattr(json_columns, "_SLICE_ROWS", 2)
     decode = msgspec.json.Decoder(float_hook=exact_number).decode
     is_fast = []
     for seed in seed_range("json_columns", test=50, prove=100_000):
         rng = random.Random(seed)
         decoder = json_columns.JsonColumns()
         for _ in range(10):
-            contents = [content_of(rng) for _ in range(rng.randint(1, 4))]
+            contents = [content_of(rng) for _ in range(rng.randint(1, 5))]
             column = decoder.decode(contents)
             is_fast.append(column is not None)
             if column is not None:
@@ -111,6 +113,34 @@ def test_a_sink_stores_the_same_from_columns_and_records(
     monkeypatch.setattr(sink_conversion, "_COLUMN_RECORDS_MIN", 1)
     monkeypatch.setattr(sink_conversion.SinkConversion, "_decoded", counted)
     monkeypatch.setattr(json_columns, "_SKIPPED_CALLS", 0)
+    monkeypatch.setattr(writer, "_COLUMN_FILE_RECORDS_MIN", 1)
     monkeypatch.setattr(json_columns, "_UNUSED_SKIPS", 0)
     assert stored("columns") == simple != []
     assert 0 < len(decoded) < 200
+
+
+@pytest.mark.parametrize("flush_size", [7, 30, 31, 100])
+def test_a_batch_that_spans_several_files_stays_in_columns(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, flush_size: int
+) -> None:
+    make_topic(rig.connection.bootstrap, "logs")
+    producer = rig.connection.producer({})
+    for number in range(90):
+        value = {"n": number} | ({"rare": 0.5 if number < 50 else 1} if number % 20 == 19 else {})
+        producer.produce("logs", json.dumps(value).encode())
+    producer.flush()
+
+    def stored(name: str) -> dict[str, Any]:
+        monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
+        config = {"name": name, "topics": "logs", "consumer.override.max.poll.records": "40"}
+        config |= {"connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "format.class": "ParquetFormat"}
+        rig.once(config | {"flush.size": str(flush_size)} | s3_memory.SETTINGS)
+        files = s3_memory.objects(store).items()
+        return {key: pq.ParquetFile(io.BytesIO(file)).read(use_threads=False) for key, file in files}
+
+    simple = stored("records")
+    assert sum(map(len, simple.values())) == 90
+    monkeypatch.setattr(sink_conversion, "_COLUMN_RECORDS_MIN", 1)
+    monkeypatch.setattr(writer, "_COLUMN_FILE_RECORDS_MIN", 1)
+    monkeypatch.setattr(sink_conversion.SinkConversion, "_decoded", lambda *_: pytest.fail("records were built"))
+    assert stored("columns") == simple

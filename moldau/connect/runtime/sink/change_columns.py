@@ -5,16 +5,16 @@ This module rejects no record: a message that does not fit into a run is decoded
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from itertools import groupby
-from operator import itemgetter
+from itertools import groupby, repeat
 from typing import Any
 
 from confluent_kafka import Message
 
-from moldau.client.consumer.headers import Headers, headers_of
+from moldau.client.consumer.headers import Headers, all_headers
 from moldau.connect.change_runs import BatchPart, ChangeRecords, ChangeRun, Columns, Row, RunHints, RunStart
 from moldau.connect.converters.typed_values import MISMATCH
 from moldau.connect.converters.types_header import BINARY_HEADER
@@ -46,9 +46,13 @@ def share_headers(messages: Sequence[Message]) -> None:
 
     The duplicate lists are freed at once, which saves most of the work of the allocator and the garbage collector.
     """
+    headers: list[Any] = all_headers(messages)
+    if headers and headers[0] and headers.count(headers[0]) == len(headers):
+        deque(map(Message.set_headers, messages, repeat(headers[0])), maxlen=0)
+        return
     shared: Any = None
-    for message in messages:
-        if (own := headers_of(message)) and own == shared:
+    for message, own in zip(messages, headers, strict=True):
+        if own and own == shared:
             message.set_headers(shared)
         else:
             shared = own
@@ -121,8 +125,9 @@ class _Events:
         self._decode = decode
         self._operations: list[str | None] = []
         self._tombstone_headers: Headers | None = None  # the last headers that passed the check
-        self._keys: list[Row] = []
-        self._rows: list[Row] = []
+        # The values of all keys and of all rows, in flat lists. A list of tuples would be slower to split into columns.
+        self._key_cells: list[Any] = []
+        self._row_cells: list[Any] = []
         self._writes: list[Message] = []
         self._deletes: list[Message] = []
 
@@ -153,7 +158,7 @@ class _Events:
                         event_headers = headers[index]
                     operation, row = read_event(value)
                 if row and operation in _WRITES:
-                    self._rows.append(row)
+                    self._row_cells += row
                     self._writes.append(message)
                     deleted_key = None
                 elif value is None or (operation == "d" and row is None):
@@ -162,7 +167,7 @@ class _Events:
                 else:
                     return index
                 self._operations.append(operation)
-                self._keys.append(key)
+                self._key_cells += key
             return end
         return index
 
@@ -183,8 +188,8 @@ class _Events:
             len(messages),
             self._operations,
             list(map(_WRITES.__contains__, self._operations)),
-            _columns(self._first.key, self._keys),
-            _columns(self._first.value["after"] or (), self._rows),
+            _columns(self._first.key, self._key_cells),
+            _columns(self._first.value["after"] or (), self._row_cells),
             [*_starts(self._writes, has_row=True), *_starts(self._deletes, has_row=False)],
             cache(partial(self._decode, messages, headers)),
         )
@@ -219,8 +224,8 @@ def _read_headers(headers: Headers) -> Headers:
     return [header for header in headers if header[0].startswith(_READ_HEADERS)]
 
 
-def _columns(fields: Collection[str], rows: Sequence[Row]) -> Columns:
-    return {name: list(map(itemgetter(index), rows)) for index, name in enumerate(fields)}
+def _columns(fields: Collection[str], cells: Sequence[Any]) -> Columns:
+    return {name: cells[index :: len(fields)] for index, name in enumerate(fields)}
 
 
 def _starts(messages: Sequence[Any], *, has_row: bool) -> list[RunStart]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import groupby, repeat
+from itertools import repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -19,12 +19,13 @@ from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
-from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, TopicPartition
+from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.change_columns import RunFinder
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.runtime.sink.event_readers.choice import ReaderChoice
 from moldau.connect.runtime.sink.late_types import LateTypes, keep_cast_of_times, reads_values
+from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by_partition
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_restoring
 from moldau.connect.transforms.base import Record
@@ -121,8 +122,12 @@ class SinkConversion:
         """Return whether a batch that begins with this message probably has change events with equal headers."""
         return self._runs is not None and self._runs.has_met_runs and bool(headers_of(first))
 
-    def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
+    def convert(
+        self, messages: Sequence[Message], after: Offsets, groups: PartitionMessages | None = None
+    ) -> SinkBatch:
         """Convert and transform a batch of messages. `after` holds the next offset of each partition.
+
+        `groups` has the same messages by partition, if the caller already has them.
 
         If this raises RegistryUnavailable, no transform has seen the batch yet, so the call can be repeated.
         """
@@ -131,13 +136,19 @@ class SinkConversion:
             with suppress(ConversionFailed):  # The code below finds the bad messages.
                 return SinkBatch(self._runs.records(messages, headers, after), messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):
-            return self._converted(messages, headers, after)
+            return self._converted(messages, headers, after, groups)
         others = [message for index, message in enumerate(messages) if index not in skipped]
         batch = self._converted(others, all_headers(others), {}) if others else SinkBatch([], [])
         self._repeated.report(skipped)
         return batch
 
-    def _converted(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> SinkBatch:
+    def _converted(
+        self,
+        messages: Sequence[Message],
+        headers: Sequence[Headers],
+        after: Offsets,
+        groups: PartitionMessages | None = None,
+    ) -> SinkBatch:
         """Decode and transform messages, collecting failures.
 
         `after` holds the next offset of each partition. If it is empty, the fast path that decodes rows is not used.
@@ -147,7 +158,7 @@ class SinkConversion:
         records: Sequence[SinkRecord]
         places: Sequence[int] = range(len(messages))  # the index of each record's message
         try:
-            in_bulk = self._rows(messages, headers, after) or self._columns(messages, headers, after)
+            in_bulk = self._rows(messages, headers, after) or self._columns(messages, headers, after, groups)
             records = in_bulk or self._decoded(messages, headers)
         except ConversionFailed:  # retry record by record
             records, places = self._decoded_one_by_one(messages, failures)
@@ -236,7 +247,9 @@ class SinkConversion:
 
         return RowRecords(topics.pop(), rows, after, record)
 
-    def _columns(self, messages: Sequence[Any], headers: Sequence[Headers], after: Offsets) -> ColumnRecords | None:
+    def _columns(
+        self, messages: Sequence[Any], headers: Sequence[Headers], after: Offsets, groups: PartitionMessages | None
+    ) -> ColumnRecords | None:
         """Decode the values as columns, or return None if that fast path does not apply. May raise ConversionFailed."""
         topics = {place.topic for place in after}
         if self._json_columns is None or len(topics) != 1 or len(messages) < _COLUMN_RECORDS_MIN * len(after):
@@ -244,12 +257,10 @@ class SinkConversion:
         if any(headers) and (has_retraction(headers) or (self._types is not None and needs_restoring(headers))):
             return None
         columns = {}
-        for partition, group in _by_partition(messages).items():
-            if (values := self._json_columns.decode(list(map(Message.value, group)))) is None:
+        for place, group in (groups or by_partition(messages, after)).items():
+            if (column := _column(self._json_columns, group, slice(None))) is None:
                 return None
-            columns[TopicPartition(min(topics), partition)] = PartitionColumn(
-                values, group[0].offset(), group[-1].offset()
-            )
+            columns[place] = column
         _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)  # A bad key must fail.
         return ColumnRecords(columns, partial(self._decoded, messages, headers))
 
@@ -333,12 +344,12 @@ class SinkConversion:
         return typed
 
 
-def _by_partition(messages: Sequence[Message]) -> dict[int, list[Any]]:
-    """Group the messages of one topic by partition, keeping their order."""
-    groups: dict[int, list[Any]] = {}
-    for partition, run in groupby(messages, Message.partition):
-        groups.setdefault(partition or 0, []).extend(run)
-    return groups
+def _column(decoder: JsonColumns, messages: Sequence[Any], span: slice) -> PartitionColumn | None:
+    """Decode the values of a slice of one partition's messages. Return None if they have to become records."""
+    chosen = messages[span]
+    if (values := decoder.decode(list(map(Message.value, chosen)))) is None:
+        return None
+    return PartitionColumn(values, chosen[0].offset(), chosen[-1].offset(), partial(_column, decoder, chosen))
 
 
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:

@@ -18,8 +18,8 @@ from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
-from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.offset_check import history_epochs, last_records
+from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by_partition, last_messages
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.connect.traced_sink import TracedSink
@@ -33,6 +33,7 @@ class _Batch(NamedTuple):
     records: Sequence[SinkRecord]
     sources: Sequence[Message]
     after: Offsets
+    groups: PartitionMessages | None = None  # the sources by partition, if they are already grouped
 
 
 @dataclass
@@ -68,8 +69,11 @@ class SinkDelivery:
     def is_in_flight(self) -> bool:
         return self._in_flight is not None
 
-    def put(self, converted: SinkBatch, after: Offsets) -> None:
-        """Handle a batch's failed messages, then send its records, or queue them while the target is unavailable."""
+    def put(self, converted: SinkBatch, after: Offsets, groups: PartitionMessages | None = None) -> None:
+        """Handle a batch's failed messages, then send its records, or queue them while the target is unavailable.
+
+        `groups` has the batch's sources by partition, if the caller already has them.
+        """
         records, sources, failures = converted
         previous = self._in_flight
         self.await_in_flight()
@@ -79,10 +83,11 @@ class SinkDelivery:
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
+        batch = _Batch(records, sources, after, groups)
         if self._target.is_on:
-            self.unsent.append(_Batch(records, sources, after))
+            self.unsent.append(batch)
         else:
-            self._send(_Batch(records, sources, after))
+            self._send(batch)
         # Freeing a batch is slow, so free the previous batch only now, while the target works on the new batch.
         del previous
 
@@ -135,7 +140,8 @@ class SinkDelivery:
         if self._sink.reads_history_epochs:
             self._sink.history_epochs = history_epochs(batch.sources)
         if isinstance(self._sink, FingerprintingSink):
-            self._sink.last_records = last_records(last_messages(batch.sources, batch.after))
+            groups = batch.groups or by_partition(batch.sources, batch.after)
+            self._sink.last_records = last_records(last_messages(groups))
         try:
             with self.calls:
                 if self._tracer is None:
@@ -191,7 +197,7 @@ class SinkDelivery:
 
     def _send_without(self, bad: BadRecords, batch: _Batch) -> None:
         """Send a batch again without its bad records, and without other records from the same messages."""
-        records, sources, after = batch
+        records, sources, after, _ = batch
         if not bad.reasons:
             raise ConnectorTaskFailed(f"{self._sink.name} rejects records without saying which") from bad
         reasons: dict[int, tuple[Message, str]] = {}  # by the message's identity

@@ -29,7 +29,8 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.client.views.store import read_declarations
 from moldau.connect.batching import BatchingSink, TargetUnavailable
-from moldau.connect.columnar.records import ColumnarSink
+from moldau.connect.change_runs import ChangeRecords
+from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
 from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.origins import Origins
@@ -42,8 +43,8 @@ from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.change_columns import share_headers
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
-from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck
+from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by_partition, last_messages
 from moldau.connect.runtime.sink.poll_size import PollSize
 from moldau.connect.runtime.sink.remote_wait import RemoteWait
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
@@ -74,6 +75,7 @@ _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "ena
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new and deleted topics
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _EOF = KafkaError._PARTITION_EOF
+_IN_BULK = (RowRecords, ChangeRecords, ColumnRecords)  # the batches that need no object for each record
 
 
 def group_of(connector: str) -> str:
@@ -239,7 +241,9 @@ class SinkTask:
                     "error_cb": self._connection_failed,
                     "enable.partition.eof": self._task.once,
                     "fetch.wait.max.ms": 100,
-                    "queued.max.messages.kbytes": 65_536,
+                    # This also limits a fetch. Small fetches reuse their memory, but large ones keep asking the
+                    # kernel for new pages.
+                    "queued.max.messages.kbytes": 8192,
                     # With a full queue the client pauses fetching this long. The default of one second would starve a
                     # fast sink.
                     "fetch.queue.backoff.ms": 10,
@@ -360,7 +364,7 @@ class SinkTask:
                 self._pause_while_waiting()
                 messages = self._read()
             if messages or self._held:
-                self._put_or_hold(messages)
+                self._take(messages)
             self._chain.warn_of_missing_fields(is_last_call=False)
             if not is_paused and not self._target.retries.left_s:
                 self._do_what_is_due()
@@ -502,14 +506,22 @@ class SinkTask:
             self._consumer.resume([KafkaPartition(*place) for place in resumed])
         self._paused = paused
 
-    def _put_or_hold(self, messages: list[Message]) -> None:
-        """Write messages, or keep them for later.
+    def _take(self, messages: list[Message]) -> None:
+        """Check the messages of a poll against the sink's history, and pass them on."""
+        groups = by_partition(messages, self._ever_assigned)
+        if isinstance(self._sink, FingerprintingSink):
+            self._history.read(self._config.name, last_messages(groups))
+        self._put_or_hold(messages, groups)
+
+    def _put_or_hold(self, polled: list[Message], groups: PartitionMessages | None = None) -> None:
+        """Write the messages of a poll, or keep them for later. `groups` has the same messages by partition.
 
         Messages must wait while the schema registry is unavailable. They also wait while another topic is written
         alone, as a test of whether that topic causes a failure.
         """
+        messages = polled
         if self._held:
-            self._held += messages
+            self._held += polled
             if self._task.state is TaskState.PAUSED or self._outage.retries.left_s:
                 return
             messages = self._held
@@ -518,7 +530,7 @@ class SinkTask:
             return
         try:
             self._check_topic_ids()
-            self._put(messages)
+            self._put(messages, groups if messages is polled else None)
         except RegistryUnavailable as error:
             self._outage.conversion_failed(error)
             self._held, self._alone = messages + self._held, None
@@ -543,11 +555,13 @@ class SinkTask:
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
         messages = [first]
+        has_errors = first.error() is not None
         repeats_headers = self._conversion.repeats_headers(first)
         for count in self._poll_size.steps(messages, in_small_reads=repeats_headers):
             more = self._consumer.consume(count, 0)
             if self._failure is not None:
                 raise self._failure
+            has_errors = has_errors or any(map(Message.error, more))
             if self._assignments != assignments:
                 # Drop the messages from before the rebalance; the new assignment decides where to resume.
                 messages = more
@@ -555,21 +569,18 @@ class SinkTask:
             if repeats_headers:
                 share_headers([messages[-1], *more])
             messages += more
-        is_checked = isinstance(self._sink, FingerprintingSink)
-        if is_checked and self._connection_failures != connection_failures:
+        if isinstance(self._sink, FingerprintingSink) and self._connection_failures != connection_failures:
             # A connection failed during this batch, so the cluster may have been restored from a backup. Read the batch
             # again, so that it cannot mix records from before and after the restore.
-            for place, message in last_messages(messages[::-1]).items():
-                if place in self._assigned and (offset := message.offset()) is not None and offset >= 0:
+            for place, group in by_partition(messages).items():
+                if place in self._assigned and (offset := group[0].offset()) is not None and offset >= 0:
                     self._consumer.seek(KafkaPartition(*place, offset))
             messages = [message for message in messages if (error := message.error()) and error.code() != _EOF]
-        if any(map(Message.error, messages)):
+        if has_errors:
             for message in messages:
                 if (error := message.error()) is not None:
                     self._handle_error(message, error)
             messages = [message for message in messages if message.error() is None]
-        if is_checked:
-            self._history.read(self._config.name, self._last_messages(messages))
         return messages
 
     def _connection_failed(self, error: KafkaError) -> None:
@@ -599,14 +610,14 @@ class SinkTask:
         else:
             raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or consumer_error(message)
 
-    def _put(self, messages: Sequence[Message]) -> None:
+    def _put(self, messages: Sequence[Message], groups: PartitionMessages | None) -> None:
         """Convert the messages of the assigned partitions, pass them to the sink, and track their offsets."""
+        groups = groups or by_partition(messages)
         # A rebalance during the read may have revoked partitions: drop their records.
-        last = self._last_offsets(messages)
-        if not last.keys() <= self._assigned:
+        if not groups.keys() <= self._assigned:
             messages = [message for message in messages if _place(message) in self._assigned]
-            last = self._last_offsets(messages)
-        after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
+            groups = by_partition(messages)
+        after = {place: group[-1].offset() + 1 for place, group in groups.items()}
         self._task.topics.update(place.topic for place in after)
         self._deleted.check(self._consumer, messages, after)
         self._remote_wait.note_activity(after)
@@ -616,21 +627,15 @@ class SinkTask:
         if self._views:
             self._views.before_batch({place.topic for place in after})
         began_s = time.monotonic()
-        converted = self._conversion.convert(messages, after)
+        converted = self._conversion.convert(messages, after, groups)
         if isinstance(self._sink, FingerprintingSink):
             # Advance the history only after the conversion has succeeded. If the registry is unavailable, the
             # conversion fails, and this method is later called with the same batch.
-            self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
+            self._history.advance({place: group[0].offset() for place, group in groups.items()}, after)
         self._put_offsets |= after
-        self._delivery.put(converted, after)
-        rows = len(converted.records) if isinstance(converted.records, RowRecords) else 0
+        self._delivery.put(converted, after, groups if converted.sources is messages else None)
+        rows = len(converted.records) if isinstance(converted.records, _IN_BULK) else 0
         self._poll_size.note_batch(rows, time.monotonic() - began_s, self._task.skipped)
-
-    def _last_messages(self, messages: Sequence[Message]) -> dict[TopicPartition, Any]:
-        return last_messages(messages, self._ever_assigned)
-
-    def _last_offsets(self, messages: Sequence[Message]) -> dict[tuple[str, int], int]:
-        return {place: message.offset() for place, message in self._last_messages(messages).items()}
 
     def _takes_repeated_rows(self, topic: str) -> bool:
         return self._settings.writes_repeated_rows or self._sink.takes_repeated_rows(topic)

@@ -6,6 +6,8 @@ from confluent_kafka import Message
 from moldau.connect.runtime.sink.poll_size import PollSize
 
 FAST, SLOW, NOT_ROWS = (5000, 0.02), (5000, 2.0), (0, 0.02)
+SMALL = (10, 0.02)
+SMALL_AND_SLOW = (10, 2.0)
 
 
 @pytest.mark.parametrize(
@@ -15,6 +17,9 @@ FAST, SLOW, NOT_ROWS = (5000, 0.02), (5000, 2.0), (0, 0.02)
         (None, [FAST] * 3, 20_000),
         (None, [FAST] * 3 + [SLOW, FAST], 5000),
         (None, [FAST] * 3 + [NOT_ROWS], 5000),
+        (None, [SMALL] * 3, 5000),
+        (None, [FAST] * 3 + [SMALL], 20_000),
+        (None, [FAST] * 3 + [SMALL_AND_SLOW], 5000),
         (5000, [FAST] * 3, 5000),
     ],
 )

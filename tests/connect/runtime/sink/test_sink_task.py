@@ -198,4 +198,4 @@ def test_records_fetched_during_a_registry_outage_follow_the_held_ones() -> None
     for messages, retry_in_s in (([0, 1], 0), ([2], 1), ([3], 0)):
         sink._outage.retries.left_s = retry_in_s
         sink._put_or_hold(messages)
-    assert sink._put.call_args.args == ([0, 1, 2, 3],)
+    assert sink._put.call_args.args[0] == [0, 1, 2, 3]
