@@ -61,6 +61,14 @@ class IcebergSettings(Connector):
         None,
         doc="The folder or S3 URL for new tables, or the name of a REST catalog's warehouse.",
     )
+    catalog_timeout_ms = Setting(
+        "moldau.catalog.timeout.ms",
+        int,
+        60_000,
+        least=1,
+        most=86_400_000,
+        doc="How long to wait for the catalog's response. After that, the catalog counts as unavailable.",
+    )
     creates = Setting(
         "iceberg.tables.auto-create-enabled", bool, False, doc="Whether to create a missing table and its namespace."
     )
@@ -87,6 +95,13 @@ class IcebergSettings(Connector):
         least=1,
         most=1 << 30,
         doc="A task commits early when its buffered columns reach this size, uncompressed.",
+    )
+    files_max = Setting(
+        "buffer.max.files",
+        int,
+        1000,
+        least=1,
+        doc="A task commits early when its buffer needs this many data files, which is one for each table partition.",
     )
     columns_max = Setting(
         "moldau.columns.max",

@@ -11,7 +11,7 @@ import logging
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pyiceberg import exceptions
 from pyiceberg.catalog import load_catalog
@@ -26,6 +26,7 @@ from sqlalchemy.exc import OperationalError
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.iceberg.positions import Positions, as_properties, read_positions
 from moldau.connect.iceberg.settings import IcebergSettings
+from moldau.connect.iceberg.timed_calls import TimedCalls, TimedCatalog
 from moldau.core.base.errors import ConfigError, MoldauError
 
 logger = logging.getLogger("moldau.connect")
@@ -80,10 +81,12 @@ class SinkTable:
         self._settings = settings
         self._name = settings.table_name
         self.loaded: Table | None = None
+        calls = TimedCalls(settings.catalog_timeout_ms)
         try:
-            self.catalog = load_catalog(settings.catalog_name, **settings.catalog_properties)
+            catalog = calls.call(load_catalog, settings.catalog_name, **settings.catalog_properties)
         except (ValueError, ImportError, exceptions.NotInstalledError) as error:
             raise ConfigError(f"the catalog cannot be opened ({error}); check iceberg.catalog.*") from error
+        self.catalog: Any = TimedCatalog(catalog, calls)
 
     @property
     def current(self) -> Table:
@@ -100,6 +103,7 @@ class SinkTable:
         latest = None
         with suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
             latest = self.catalog.load_table(self._name)
+            latest.catalog = self.catalog  # The table sends its commits there.
         if self.loaded and (latest is None or latest.metadata.table_uuid != self.loaded.metadata.table_uuid):
             raise TableChanged(f"table {self._name} was dropped; to fill it again, reset the connector's offsets")
         if latest is None and not self._settings.creates:

@@ -74,7 +74,8 @@ class TableWriter:
 
     @property
     def is_due(self) -> bool:
-        return self.has_failed or self._buffer.size >= self._settings.buffer_bytes or self._clock() >= self._due_s
+        is_full = self._buffer.size >= self._settings.buffer_bytes or self._buffer.files >= self._settings.files_max
+        return self.has_failed or is_full or self._clock() >= self._due_s
 
     def add(self, records: Sequence[SinkRecord], last_records: Mapping[TopicPartition, LastRecord]) -> None:
         """Buffer all of the records, or raise an error and buffer none."""
@@ -110,7 +111,7 @@ class TableWriter:
         return place in self.progress and offset < self.progress[place].offset
 
     def _hold(self, rows: pa.Table) -> None:
-        self._buffer.add(rows, self._table.current.schema())
+        self._buffer.add(rows, self._table.current)
         self._settings.gauges["buffered_bytes"] = self._buffer.size
 
     def _add_objects(self, records: Sequence[SinkRecord]) -> None:

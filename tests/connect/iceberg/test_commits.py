@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -14,6 +15,7 @@ import pytest
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.iceberg.table import TableChanged
+from moldau.connect.iceberg.timed_calls import TimedCalls
 from moldau.connect.records import TopicPartition
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.iceberg_lake import PLACE, TABLE, Lake, numbered, s3_properties
@@ -33,6 +35,46 @@ def test_tasks_that_commit_at_the_same_time_keep_each_others_offsets(lake: Lake)
     other = TopicPartition("logs", 1)
     assert lake.sink().open([PLACE, other]) == {PLACE: 2, other: 12}
     assert lake.sink(name="another").open([PLACE]) == {}
+
+
+def test_a_commit_that_succeeds_after_its_timeout_is_stored_once(lake: Lake) -> None:
+    lake.serve_rest()
+    sink = lake.sink()
+    drain(sink, numbered([0]))
+    may_apply = threading.Event()
+    is_applied = threading.Event()
+    lake.next_commit = lambda apply: (may_apply.wait(), apply(), is_applied.set())
+    lake.callback(may_apply.set)
+    impatient = lake.sink({"moldau.catalog.timeout.ms": "2000"})
+    with pytest.raises(TargetUnavailable, match="no response within 2000 ms"):
+        drain(impatient, numbered([1, 2]))
+    may_apply.set()
+    assert is_applied.wait(60)
+    assert impatient.tick()
+    assert lake.numbers() == [0, 1, 2]
+    assert impatient.flush({PLACE: 3}) == {PLACE: 3}
+
+
+def test_unanswered_calls_cannot_pile_up() -> None:
+    calls = TimedCalls(1)
+    answer = threading.Event()
+    try:
+        for message in ["no response"] * 16 + ["16 requests are unanswered"]:
+            with pytest.raises(TimeoutError, match=message):
+                calls.call(answer.wait)
+    finally:
+        answer.set()
+
+
+def test_a_task_commits_early_when_it_needs_many_files(lake: Lake) -> None:
+    sink = lake.sink({"iceberg.tables.default-partition-by": "truncate(n, 2)", "buffer.max.files": "3"})
+    sink.put(numbered([0, 1, 2]))
+    sink.put(numbered([3]))
+    assert not sink.tick()
+    sink.put(numbered([4]))
+    assert sink.tick()
+    assert (lake.numbers(), sink.counts["objects"]) == ([0, 1, 2, 3, 4], 3)
+    assert not sink.tick()
 
 
 def test_a_frozen_task_cannot_commit_after_its_successor(lake: Lake) -> None:

@@ -1,0 +1,57 @@
+"""Limits how long a task waits for its catalog, because pyiceberg has no timeout for catalog requests.
+
+A call that takes too long is left running in its thread. A commit may therefore still succeed later. That is safe,
+because the sink treats it like any commit whose response was lost.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from functools import partial
+from typing import Any, TypeVar
+
+_T = TypeVar("_T")
+
+_UNANSWERED_MAX = 16  # Each call that is left running holds a thread and a connection.
+
+
+class TimedCalls:
+    """Runs calls with a time limit."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
+        self._unanswered: list[Future[Any]] = []
+
+    def call(self, function: Callable[..., _T], /, *arguments: Any, **options: Any) -> _T:
+        """Return the function's result. Raise TimeoutError if it takes too long."""
+        self._unanswered = [earlier for earlier in self._unanswered if not earlier.done()]
+        if len(self._unanswered) >= _UNANSWERED_MAX:
+            raise TimeoutError(f"{_UNANSWERED_MAX} requests are unanswered; if the catalog works, restart the task")
+        result: Future[_T] = Future()
+        work = partial(function, *arguments, **options)
+        threading.Thread(target=_run, args=(work, result), name="iceberg-catalog", daemon=True).start()
+        if not wait([result], self._timeout_ms / 1000).done:
+            self._unanswered.append(result)
+            raise TimeoutError(f"no response within {self._timeout_ms} ms (moldau.catalog.timeout.ms)")
+        return result.result()
+
+
+class TimedCatalog:
+    """Stands for a pyiceberg catalog, and limits the time of each method call."""
+
+    def __init__(self, catalog: Any, calls: TimedCalls) -> None:
+        self._catalog = catalog
+        self._calls = calls
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._catalog, name)
+        return partial(self._calls.call, member) if callable(member) else member
+
+
+def _run(work: Callable[[], _T], result: Future[_T]) -> None:
+    try:
+        result.set_result(work())
+    except Exception as error:  # noqa: BLE001 - raised again in the calling thread
+        result.set_exception(error)
