@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from pyiceberg.io.pyarrow import write_file
 from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PartitionFieldValue, PartitionKey
-from pyiceberg.schema import Schema
+from pyiceberg.schema import Schema, index_by_id
 from pyiceberg.table import Table, TableProperties, WriteTask
 
 from moldau.connect.iceberg.table import TableChanged
@@ -65,6 +65,10 @@ class RowBuffer:
         elif len(rows.recent) >= _RECENT_MAX:
             rows.merged.append(pa.concat_tables(rows.recent).combine_chunks())
             rows.recent.clear()
+
+    def field_ids(self) -> set[int]:
+        """Return the ids of all columns that the buffered rows have."""
+        return {field_id for rows in self._by_schema.values() for field_id in index_by_id(rows.schema)}
 
     def write(self, table: Table) -> list[DataFile]:
         """Write the rows to new files, which are not yet part of the table."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
 from itertools import chain, count
@@ -51,6 +51,7 @@ class NewColumns:
         self.found: dict[Path, types.IcebergType] = {}
         self._names = {name.lower() for name in index_by_name(table)}
         self._reserved: set[str] = set()
+        self._declared: Mapping[str, str] = {}
         self._times = times
         self._columns_max = columns_max
         self._ids = count(1)
@@ -58,6 +59,10 @@ class NewColumns:
     def reserve(self, names: Iterable[str]) -> None:
         """Give no column to fields with these names."""
         self._reserved.update(map(str.lower, names))
+
+    def declare(self, type_names: Mapping[str, str]) -> None:
+        """Give the columns with these names the types that the user has chosen."""
+        self._declared = type_names
 
     def search(self, kind: types.IcebergType, values: Sequence[Any], schema: Schema | None, path: Path = ()) -> None:
         """Find the fields of the values that the existing type `kind` lacks."""
@@ -83,6 +88,8 @@ class NewColumns:
         if not path[-1] or not name.isprintable() or is_taken or len(self._names) >= self._columns_max:
             return None
         self._names.add(name)
+        if declared := self._declared.get(".".join(path)):
+            return types.NestedField(next(self._ids), path[-1], types.IcebergType.model_validate(declared))
         kind = self._type(path, [parsed(value) for value in values if value is not None], schema)
         if kind is None:
             self._names.remove(name)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -17,11 +18,15 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.iceberg.new_columns import NewColumns
 from moldau.connect.iceberg.settings import TIME_TRANSFORMS, IcebergSettings
 from moldau.connect.iceberg.table import SinkTable
-from moldau.connect.iceberg.values import cast_array, fitted_column, is_empty
+from moldau.connect.iceberg.values import cast_array, fitted_column, is_empty, is_in_seconds, without_nanoseconds
 from moldau.connect.log_records import OmissionWarnings, is_log_record
 from moldau.connect.records import SinkRecord
 
+logger = logging.getLogger("moldau.connect")
+
 UNFIT = "moldau_unfit"  # the column that keeps a log record's unfit values, as a JSON object
+
+_RETYPE = "rename the column in the table, and name the field's new type in moldau.column.types"
 
 Misfits = dict[int, list[str]]  # the names of the fields that do not fit, by the index of their record
 
@@ -35,7 +40,10 @@ class RowFitter:
         self._schema_id: int | None = None
         self._fields: dict[str, pa.Field] = {}
         self._omissions = OmissionWarnings(f"add the string column {UNFIT} to keep such values", "cannot hold")
-        self._moves = OmissionWarnings("check the column's type", "cannot always hold", f", so it may be in {UNFIT}")
+        self._moves = OmissionWarnings(
+            f"if the column has the wrong type, {_RETYPE}", "cannot always hold", f", so it may be in {UNFIT}"
+        )
+        self._truncated_times = 0  # in the last result of `_columns`
 
     def fit(self, records: Sequence[SinkRecord], rows: Sequence[dict[str, Any]]) -> pa.Table:
         """Return the records' values, `rows`, as columns. Raise BadRecords for records that the table cannot hold."""
@@ -48,6 +56,7 @@ class RowFitter:
         if misfits:
             self._reject(records, misfits)
             self._set_aside(rows, misfits, columns)
+        self._report_truncated_times()
         return pa.table(columns, pa.schema(self._fields.values()))
 
     def fit_arrays(self, arrays: Sequence[pa.Array]) -> pa.Table | None:
@@ -90,6 +99,7 @@ class RowFitter:
         has_logs = any(map(is_log_record, records))
         times = {rule.column for rule in self._settings.partition_rules if rule.transform in TIME_TRANSFORMS}
         new = NewColumns(schema, times | {"timestamp"} if has_logs else times, self._settings.columns_max)
+        new.declare(self._settings.column_types)
         if self._table.loaded:
             new.reserve(field.name for field in self._table.loaded.spec().fields)
         by_schema: dict[int, list[SinkRecord]] = {}
@@ -107,9 +117,10 @@ class RowFitter:
         names: set[str] = set().union(*rows)
         columns = {}
         misfits: Misfits = {}
+        self._truncated_times = 0
         for name, field in self._fields.items():
             if name in names or not field.nullable:
-                columns[name], unfit = fitted_column(field_values(rows, name), field)
+                columns[name], unfit = self._column(field_values(rows, name), field)
                 for index in unfit:
                     misfits.setdefault(index, []).append(name)
             else:
@@ -121,21 +132,48 @@ class RowFitter:
                         misfits.setdefault(index, []).append(name)
         return columns, misfits
 
+    def _column(self, values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, list[int]]:
+        """Return the same as `fitted_column`, but truncate times in nanoseconds, and count them."""
+        column, unfit = fitted_column(values, field)
+        if not unfit or not pa.types.is_temporal(field.type):
+            return column, unfit
+        column, still_unfit = fitted_column(list(map(without_nanoseconds, values)), field)
+        self._truncated_times += len(unfit) - len(still_unfit)
+        return column, still_unfit
+
+    def _report_truncated_times(self) -> None:
+        if not self._truncated_times:
+            return
+        counts = self._settings.counts
+        if not counts["truncated_times"]:
+            logger.warning(
+                "table %s stores times in microseconds, so finer digits are dropped; a string column would keep them",
+                self._settings.table_name,
+            )
+        counts["truncated_times"] += self._truncated_times
+
     def _reject(self, records: Sequence[SinkRecord], misfits: Misfits) -> None:
         """Raise BadRecords, unless all unfit values belong to log records and their columns may be null."""
         reasons = {}
         for index, names in misfits.items():
             required = [name for name in names if name in self._fields and not self._fields[name].nullable]
             if required or not is_log_record(records[index]):
-                reasons[index] = self._reason(min(required or names, key=str))
+                name = min(required or names, key=str)
+                reasons[index] = self._reason(name, records[index].value.get(name))
         if reasons:
             raise BadRecords(reasons)
 
-    def _reason(self, name: str) -> str:
+    def _reason(self, name: str, value: Any) -> str:
+        """Return why a field does not fit, and what to do. The text does not show the value."""
         if name in self._fields:
             column = self._table.current.schema().find_field(name)
             kind = f"{'required ' * column.required}{column.field_type}"
-            return f"the field {name!r} does not fit its column ({kind:.200}); convert it, or change the table"
+            advice = f"convert it, or {_RETYPE}"
+            if value is None:
+                advice = "give it a value, or make the column optional"
+            elif pa.types.is_timestamp(self._fields[name].type) and is_in_seconds(value):
+                advice = "it seems to be in seconds, so add a TimestampConverter with unix.precision=seconds"
+            return f"the field {name!r} does not fit its column ({kind:.200}); {advice}"
         advice = "add it, or set iceberg.tables.evolve-schema-enabled=true"
         if self._settings.adds_columns:
             advice = "rename the field if a column has a similar name, or raise moldau.columns.max"

@@ -32,6 +32,10 @@ _UNSUPPORTED = {
 }
 _TRANSFORM = re.compile(r"(year|month|day|hour|identity)s?\(([^(),]+)\)|(bucket|truncate)\(([^(),]+),\s*([1-9]\d*)\)")
 
+_PLAIN_TYPES = "boolean|int|long|float|double|date|time|timestamp|timestamptz|string|uuid|binary"
+_COLUMN_TYPE = re.compile(rf"(.+?)\s*:\s*({_PLAIN_TYPES}|decimal\((?:[1-9]|[12]\d|3[0-8]),\s*\d\d?\))")
+_LIST_SEPARATOR = re.compile(r",(?![^(]*\))")  # a comma outside of parentheses
+
 
 class PartitionRule(NamedTuple):
     """One field of a table's partitioning. `transform` is spelled as in Iceberg's metadata, such as `bucket[8]`."""
@@ -84,6 +88,13 @@ class IcebergSettings(Connector):
         None,
         doc="The partitioning of a new table, such as `day(timestamp),host`. The functions are `year`, `month`, `day`, "
         "`hour`, `bucket(COLUMN, N)` and `truncate(COLUMN, N)`.",
+    )
+    column_types_text = Setting(
+        "moldau.column.types",
+        str,
+        None,
+        doc="The Iceberg types of columns that the sink creates, such as `price:double,total.net:decimal(12,2)`. "
+        "Other columns get the type of their first values.",
     )
     commit_ms = Setting(
         "iceberg.control.commit.interval-ms", int, 300_000, least=1, doc="The longest that a record is buffered."
@@ -148,6 +159,8 @@ class IcebergSettings(Connector):
             raise BadSettings({"iceberg.catalog.warehouse": "set it to the folder or S3 URL for new tables"})
         with checking("iceberg.tables.default-partition-by"):
             self.partition_rules = _partition_rules(self.partition_by) if self.partition_by else []
+        with checking("moldau.column.types"):
+            self.column_types = _column_types(self.column_types_text) if self.column_types_text else {}
 
     @property
     def adds_columns(self) -> bool:
@@ -169,10 +182,22 @@ class IcebergSettings(Connector):
         return properties
 
 
+def _column_types(text: str) -> dict[str, str]:
+    """Parse a list such as `price:double,id:string`. Raise ValueError if it is malformed."""
+    type_names = {}
+    for item in map(str.strip, _LIST_SEPARATOR.split(text)):
+        match = _COLUMN_TYPE.fullmatch(item)
+        if match is None:
+            choices = _PLAIN_TYPES.replace("|", ", ")
+            raise ValueError(f"{item!r} is not COLUMN:TYPE; the types are {choices} and decimal(PRECISION,SCALE)")
+        type_names[match[1]] = match[2]
+    return type_names
+
+
 def _partition_rules(text: str) -> list[PartitionRule]:
     """Parse a list such as `day(timestamp),host`. Raise ValueError if it is malformed."""
     rules = []
-    for item in map(str.strip, re.split(r",(?![^(]*\))", text)):
+    for item in map(str.strip, _LIST_SEPARATOR.split(text)):
         if match := _TRANSFORM.fullmatch(item):
             rules.append(PartitionRule((match[2] or match[4]).strip(), match[1] or f"{match[3]}[{match[5]}]"))
         elif re.fullmatch(r"[^()]+", item):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -17,7 +17,7 @@ from pyiceberg import exceptions
 from pyiceberg.catalog import load_catalog
 from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PARTITION_FIELD_ID_START, PartitionField, PartitionSpec
-from pyiceberg.schema import Schema
+from pyiceberg.schema import Schema, index_by_id
 from pyiceberg.table import Table, TableProperties
 from pyiceberg.transforms import parse_transform
 from pyiceberg.types import IcebergType
@@ -57,6 +57,7 @@ class Commit(NamedTuple):
     before: Positions
     after: Positions
     files: Sequence[DataFile] = ()
+    field_ids: Collection[int] = ()  # the columns that the files contain
 
 
 @contextmanager
@@ -175,6 +176,9 @@ class SinkTable:
             raise TableChanged(
                 f"the partitioning of table {self._name} has changed, so the task writes its files again"
             )
+        # Readers match columns by id. If a column was added again, its values in these files would be invisible.
+        if not index_by_id(table.schema()).keys() >= set(commit.field_ids):
+            raise TableChanged(f"a column of table {self._name} was dropped, so the task reads its records again")
         # pyiceberg would retry on a newer version without the checks above. This changes only our copy of the table.
         properties = table.properties | {TableProperties.COMMIT_NUM_RETRIES: "0"}
         table.metadata = table.metadata.model_copy(update={"properties": properties})

@@ -22,7 +22,9 @@ from moldau.connect.transforms.data import parsed
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECONDS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
-_NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")  # `fromisoformat` would drop these digits.
+# As seconds, these numbers are the years 2001 to 2286. As milliseconds, they would all be in early 1970.
+_SECONDS = range(10**9, 10**10)
+_NANOSECONDS = re.compile(r"([.,]\d{6})0*[1-9]\d*")  # `fromisoformat` would drop the digits after the group.
 _LOSSLESS_CASTS = {  # Arrow raises an error if one of these casts would change a value.
     (pa.string(), pa.large_string()),
     (pa.binary(), pa.large_binary()),
@@ -56,6 +58,16 @@ def fitted_one_by_one(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array,
     return pa.array(fitted, field.type), unfit
 
 
+def without_nanoseconds(value: Any) -> Any:
+    """Return ISO 8601 text with at most microseconds, which are the finest unit of a table. Other values stay."""
+    return _NANOSECONDS.sub(r"\1", value, count=1) if type(value) is str else value
+
+
+def is_in_seconds(value: Any) -> bool:
+    """Return whether a value for a timestamp column looks like seconds since 1970, instead of milliseconds."""
+    return type(value) is int and value in _SECONDS
+
+
 def is_empty(value: Any) -> bool:
     """Return whether a value consists only of nulls, lists and objects. It then has no type, and needs no column."""
     pending = [value]
@@ -86,10 +98,18 @@ def cast_array(array: pa.Array, field: pa.Field) -> pa.Array:
         return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), items, target, mask=array.is_null())
     if array.type == target or (array.type, target) in _LOSSLESS_CASTS:
         return array.cast(target)
-    is_time = array.type == pa.int64() and pa.types.is_timestamp(target)
-    if is_time and all(bound in _MILLISECONDS for bound in pc.min_max(array).as_py().values()):
+    if array.type == pa.int64() and pa.types.is_timestamp(target) and _are_milliseconds(array):
         return array.cast(pa.timestamp("ms", target.tz)).cast(target)
     raise Unfit
+
+
+def _are_milliseconds(array: pa.Array) -> bool:
+    """Return whether the range of the numbers shows that all of them are valid as milliseconds since 1970."""
+    lowest, highest = pc.min_max(array).as_py().values()
+    if lowest is None:
+        return False
+    may_be_seconds = lowest < _SECONDS.stop and highest >= _SECONDS.start
+    return lowest in _MILLISECONDS and highest in _MILLISECONDS and not may_be_seconds
 
 
 def _fitted(value: Any, field: pa.Field) -> Any:
@@ -154,7 +174,7 @@ def _time(value: Any, target: pa.DataType) -> date | time:
     kind: Any = datetime if pa.types.is_timestamp(target) else date if pa.types.is_date(target) else time
     if type(value) is str and not _NANOSECONDS.search(value):
         value = kind.fromisoformat(value)
-    elif type(value) is int:
+    elif type(value) is int and not is_in_seconds(value):
         value = _EPOCH + timedelta(milliseconds=value)
     if type(value) is not kind or (isinstance(value, time) and value.tzinfo):
         raise Unfit

@@ -145,7 +145,8 @@ class TableWriter:
             }
             if after and self._table.loaded is not None:
                 self._table.refresh()  # This also renews the storage credentials that a REST catalog hands out.
-                self._pending = Commit(self.positions, after, self._buffer.write(self._table.current))
+                files = self._buffer.write(self._table.current)
+                self._pending = Commit(self.positions, after, files, self._buffer.field_ids())
                 self._buffer = RowBuffer()
                 self._finish_pending()
                 self._expire_snapshots()

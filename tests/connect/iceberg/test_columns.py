@@ -16,6 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.connect.connector import BadRecords
+from moldau.connect.iceberg.table import TableChanged
 from moldau.connect.iceberg.values import fitted_column, fitted_one_by_one
 from moldau.connect.records import Schema, SinkRecord
 from tests.support.apps import iceberg_java
@@ -60,12 +61,54 @@ def test_buffered_rows_follow_a_renamed_column_and_new_partitioning(lake: Lake) 
     assert lake.rows() == [{"n": 0, "new": "a"}, {"n": 1, "new": "b"}]
 
 
+def test_rows_are_read_again_if_their_column_was_replaced(lake: Lake) -> None:
+    sink = lake.sink()
+    sink.put(records_of([{"n": 0, "took": 5}]))
+    lake.table.update_schema().delete_column("took").commit()
+    lake.table.update_schema().union_by_name(pa.schema({"took": pa.float64()})).commit()
+    with pytest.raises(TableChanged, match="was dropped"):
+        drain(sink, [])
+    drain(lake.sink(), records_of([{"n": 0, "took": 5}]))
+    assert lake.rows() == [{"n": 0, "took": 5.0}]
+
+
+def test_declared_types_replace_those_of_the_first_values(lake: Lake) -> None:
+    sink = lake.sink({"moldau.column.types": "price:double, total.net : decimal(12, 2),zip:string"})
+    sink.put(records_of([{"n": 0, "price": 10, "total": {"net": 8}}]))
+    drain(sink, records_of([{"n": 1, "price": 9.99, "total": {"net": 8.25}, "zip": 1234}], 1))
+    assert lake.rows() == [
+        {"n": 0, "price": 10.0, "total": {"net": Decimal("8.00")}, "zip": None},
+        {"n": 1, "price": 9.99, "total": {"net": Decimal("8.25")}, "zip": "1234"},
+    ]
+
+
+def test_the_advice_for_a_wrong_type_keeps_all_values(lake: Lake) -> None:
+    sink = lake.sink()
+    drain(sink, records_of([{"n": 0, "price": 10}]))
+    fraction = records_of([{"n": 1, "price": 9.99}], 1)
+    with pytest.raises(BadRecords, match=r"rename the column .* moldau\.column\.types"):
+        sink.put(fraction)
+    lake.table.update_schema().rename_column("price", "whole_price").commit()
+    drain(lake.sink({"moldau.column.types": "price:double"}), fraction)
+    assert lake.rows() == [{"n": 0, "whole_price": 10, "price": None}, {"n": 1, "whole_price": None, "price": 9.99}]
+
+
+def test_nanoseconds_are_truncated_and_seconds_rejected(lake: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    sink = lake.sink({PARTITION_BY: "day(at)"})
+    with pytest.raises(BadRecords, match=r"unix\.precision=seconds"):
+        sink.put(records_of([{"n": 0, "at": AT_MS // 1000}]))
+    drain(sink, records_of([{"n": 0, "at": "2026-03-14T10:00:00.123456789+01:00"}, {"n": 1, "at": AT_MS}]))
+    assert lake.rows() == [{"n": 0, "at": AT.replace(microsecond=123456)}, {"n": 1, "at": AT}]
+    assert sink.counts["truncated_times"] == 1
+    assert "finer digits are dropped" in caplog.text
+
+
 def test_odd_log_values_are_set_aside(lake: Lake) -> None:
     sink = lake.sink({PARTITION_BY: "hour(timestamp)", "moldau.columns.max": "7"})
     sink.put(records_of([LOG | {"n": 0, "status": 200}]))
     odd = [{"status": value} for value in ("-", 1.5, True, 2**70, {"code": 1}, [1, "a"])]
     odd += [{"timestamp": 10**17}, {"timestamp": "soon"}, {"Status": 1}, {"": 1}, {"timestamp_hour": 1}]
-    odd += [{"timestamp": "2026-03-14T09:00:00.123456789Z"}]
+    odd += [{"timestamp": AT_MS // 1000}]
     extras = [*odd, {"last": 1, "beyond": 2}, {"message": "\ud800"}]
     drain(sink, records_of([LOG | {"n": number} | extra for number, extra in enumerate(extras, 1)], 1))
     kept = [json.loads(row["moldau_unfit"]) for row in lake.rows()[1:]]
@@ -143,7 +186,8 @@ def test_a_value_is_never_rounded(kind: pa.DataType, value: Any, stored: Any, un
     assert (array.to_pylist(), indexes) == ([stored, None], [1])
 
 
-SCALARS = [st.integers(), st.integers(-(2**62), 2**62), st.floats(), st.text(max_size=2), st.booleans()]
+INTEGERS = [st.integers(), st.integers(-(2**62), 2**62), st.integers(0, 2 * 10**10)]
+SCALARS = [*INTEGERS, st.floats(), st.text(max_size=2), st.booleans()]
 
 
 @settings(max_examples=examples(100))

@@ -29,6 +29,7 @@ BASE = {"iceberg.tables": "lake.logs", "iceberg.catalog.uri": "sqlite:///catalog
         ("iceberg.tables.auto-create", "true", "did you mean"),
         ("iceberg.tables.default-partition-by", "week(at)", "neither a column"),
         ("iceberg.tables.default-partition-by", "day(at),hour(at)", "only once"),
+        ("moldau.column.types", "price:float64", "the types are boolean"),
     ],
 )
 def test_bad_settings_get_advice(name: str, value: str, advice: str) -> None:
