@@ -88,8 +88,8 @@ class NewColumns:
         if not path[-1] or not name.isprintable() or is_taken or len(self._names) >= self._columns_max:
             return None
         self._names.add(name)
-        if declared := self._declared.get(".".join(path)):
-            return types.NestedField(next(self._ids), path[-1], types.IcebergType.model_validate(declared))
+        if declared := declared_type(self._declared, path):
+            return types.NestedField(next(self._ids), path[-1], declared)
         kind = self._type(path, [parsed(value) for value in values if value is not None], schema)
         if kind is None:
             self._names.remove(name)
@@ -125,6 +125,13 @@ class NewColumns:
         if usual in _NUMBERS:
             return _number_type([value for value in values if type(value) in _NUMBERS])
         return _BY_CLASS.get(usual, types.StringType())
+
+
+def declared_type(type_names: Mapping[str, str], path: Path) -> types.IcebergType | None:
+    """Return the type that the user has chosen for a column. `items.price` may stand for `items.element.price`."""
+    parents = [name for name in path[:-1] if name != "element"]
+    type_name = type_names.get(".".join(path)) or type_names.get(".".join([*parents, path[-1]]))
+    return types.IcebergType.model_validate(type_name) if type_name else None
 
 
 def _number_type(numbers: Sequence[Any]) -> types.IcebergType:

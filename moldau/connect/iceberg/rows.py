@@ -10,15 +10,23 @@ from typing import Any
 import pyarrow as pa
 from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.schema import Schema
-from pyiceberg.types import StringType
+from pyiceberg.types import StringType, StructType
 
 from moldau.connect.columnar.arrays import field_values
 from moldau.connect.columnar.values import UNWRITABLE, plain_json
 from moldau.connect.connector import BadRecords
-from moldau.connect.iceberg.new_columns import NewColumns
+from moldau.connect.iceberg.new_columns import NewColumns, declared_type
 from moldau.connect.iceberg.settings import TIME_TRANSFORMS, IcebergSettings
 from moldau.connect.iceberg.table import SinkTable
-from moldau.connect.iceberg.values import cast_array, fitted_column, is_empty, is_in_seconds, without_nanoseconds
+from moldau.connect.iceberg.values import (
+    UnfitPart,
+    cast_array,
+    fitted_column,
+    is_empty,
+    is_in_seconds,
+    unfit_part,
+    without_nanoseconds,
+)
 from moldau.connect.log_records import OmissionWarnings, is_log_record
 from moldau.connect.records import SinkRecord
 
@@ -26,7 +34,8 @@ logger = logging.getLogger("moldau.connect")
 
 UNFIT = "moldau_unfit"  # the column that keeps a log record's unfit values, as a JSON object
 
-_RETYPE = "rename the column in the table, and name the field's new type in moldau.column.types"
+# The order matters: after a rename, a running task at once creates the column again.
+_RETYPE = "name the field's new type in moldau.column.types, and then rename the column in the table"
 
 Misfits = dict[int, list[str]]  # the names of the fields that do not fit, by the index of their record
 
@@ -82,6 +91,10 @@ class RowFitter:
             new = self._new_columns(records)
             if not new.found:
                 raise BadRecords(dict.fromkeys(range(len(records)), "it has no values from which to create the table"))
+            # A new table needs its partition columns, even if the first records lack them. A name with a dot is left
+            # out, because only a record shows whether it is nested.
+            absent = {rule.column: None for rule in self._settings.partition_rules if "." not in rule.column}
+            new.search(StructType(), [absent], None)
             self._table.create(new.as_schema())
 
     def _update_schema(self, records: Sequence[SinkRecord]) -> bool:
@@ -159,25 +172,30 @@ class RowFitter:
             required = [name for name in names if name in self._fields and not self._fields[name].nullable]
             if required or not is_log_record(records[index]):
                 name = min(required or names, key=str)
-                reasons[index] = self._reason(name, records[index].value.get(name))
+                part = unfit_part((name,), records[index].value.get(name), self._fields.get(name))
+                reasons[index] = self._reason(part)
         if reasons:
             raise BadRecords(reasons)
 
-    def _reason(self, name: str, value: Any) -> str:
+    def _reason(self, part: UnfitPart) -> str:
         """Return why a field does not fit, and what to do. The text does not show the value."""
-        if name in self._fields:
-            column = self._table.current.schema().find_field(name)
-            kind = f"{'required ' * column.required}{column.field_type}"
-            advice = f"convert it, or {_RETYPE}"
-            if value is None:
-                advice = "give it a value, or make the column optional"
-            elif pa.types.is_timestamp(self._fields[name].type) and is_in_seconds(value):
-                advice = "it seems to be in seconds, so add a TimestampConverter with unix.precision=seconds"
-            return f"the field {name!r} does not fit its column ({kind:.200}); {advice}"
-        advice = "add it, or set iceberg.tables.evolve-schema-enabled=true"
-        if self._settings.adds_columns:
-            advice = "rename the field if a column has a similar name, or raise moldau.columns.max"
-        return f"table {self._settings.table_name} has no column {name!r:.200}; {advice}"
+        name = ".".join(part.path)
+        if part.field is None:
+            advice = "add it, or set iceberg.tables.evolve-schema-enabled=true"
+            if self._settings.adds_columns:
+                advice = "rename the field if a column has a similar name, or raise moldau.columns.max"
+            return f"table {self._settings.table_name} has no column {name!r:.200}; {advice}"
+        column = self._table.current.schema().find_field(name)
+        kind = f"{'required ' * column.required}{column.field_type}"
+        declared = declared_type(self._settings.column_types, part.path)
+        advice = f"convert it, or {_RETYPE}"
+        if part.value is None:
+            advice = "give it a value, or make the column optional"
+        elif pa.types.is_timestamp(part.field.type) and is_in_seconds(part.value):
+            advice = "it seems to be in seconds, so add a TimestampConverter with unix.precision=seconds"
+        elif declared and declared != column.field_type:
+            advice = f"rename the column in the table, so that the sink can create a new one of type {declared}"
+        return f"the field {name!r} does not fit its column ({kind:.200}); {advice}"
 
     def _set_aside(self, rows: Sequence[dict[str, Any]], misfits: Misfits, columns: dict[str, pa.Array]) -> None:
         """Put the unfit values of log records into the column UNFIT if it exists, and report them."""

@@ -136,7 +136,8 @@ class SinkTable:
             problem = f"iceberg.tables.default-partition-by: cannot partition by {rule.column}"
             if rule.column not in schema.column_names:
                 raise ConfigError(
-                    f"{problem}, because the first records have no such value; correct it, or create the table yourself"
+                    f"{problem}, because the first records have no such value; correct the name, "
+                    "or name the column's type in moldau.column.types, or create the table yourself"
                 )
             source = schema.find_field(rule.column)
             transform = parse_transform(rule.transform)

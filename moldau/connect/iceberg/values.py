@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 import pyarrow as pa
@@ -37,6 +37,14 @@ class Unfit(ValueError):
     """A column cannot hold a value."""
 
 
+class UnfitPart(NamedTuple):
+    """The part of a nested value that does not fit. `field` is its column, or None if it has none."""
+
+    path: tuple[str, ...]
+    value: Any
+    field: pa.Field | None
+
+
 def fitted_column(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, list[int]]:
     """Return the values as an array of the field's type, and the indexes of those that do not fit and became null."""
     if column := plain_column(values):
@@ -56,6 +64,35 @@ def fitted_one_by_one(values: Sequence[Any], field: pa.Field) -> tuple[pa.Array,
             fitted.append(None)
             unfit.append(index)
     return pa.array(fitted, field.type), unfit
+
+
+def unfit_part(path: tuple[str, ...], value: Any, field: pa.Field | None) -> UnfitPart:
+    """Return the innermost part of an unfit value that causes the problem, such as the price of an order's item."""
+    value = parsed(value)
+    for name, item, child in _parts(value, field.type) if field else ():
+        if not _fits(item, child):
+            return unfit_part((*path, name), item, child)
+    return UnfitPart(path, value, field)
+
+
+def _parts(value: Any, target: pa.DataType) -> list[tuple[str, Any, pa.Field | None]]:
+    """Return the name, value and column of each field of an object, or of each item of a list."""
+    if isinstance(value, dict) and pa.types.is_struct(target):
+        children = {child.name: child for child in target}
+        return [(str(name), value.get(name), children.get(name)) for name in children | value]
+    if isinstance(value, list | tuple) and pa.types.is_large_list(target):
+        return [("element", item, target.value_field) for item in value]
+    return []
+
+
+def _fits(value: Any, field: pa.Field | None) -> bool:
+    if field is None:
+        return is_empty(value)
+    try:
+        _fitted(value, field)
+    except UNWRITABLE:
+        return False
+    return True
 
 
 def without_nanoseconds(value: Any) -> Any:

@@ -86,11 +86,46 @@ def test_the_advice_for_a_wrong_type_keeps_all_values(lake: Lake) -> None:
     sink = lake.sink()
     drain(sink, records_of([{"n": 0, "price": 10}]))
     fraction = records_of([{"n": 1, "price": 9.99}], 1)
-    with pytest.raises(BadRecords, match=r"rename the column .* moldau\.column\.types"):
+    with pytest.raises(BadRecords, match=r"moldau\.column\.types, and then rename the column"):
+        sink.put(fraction)
+    sink = lake.sink({"moldau.column.types": "price:double"})
+    with pytest.raises(BadRecords, match=r"rename the column .* of type double"):
         sink.put(fraction)
     lake.table.update_schema().rename_column("price", "whole_price").commit()
-    drain(lake.sink({"moldau.column.types": "price:double"}), fraction)
+    drain(sink, fraction)
     assert lake.rows() == [{"n": 0, "whole_price": 10, "price": None}, {"n": 1, "whole_price": None, "price": 9.99}]
+
+
+@pytest.mark.parametrize("name", ["items.element.price", "items.price"])
+def test_the_advice_names_a_field_inside_a_list(lake: Lake, name: str) -> None:
+    sink = lake.sink()
+    drain(sink, records_of([{"n": 0, "items": [{"price": 10}]}]))
+    fraction = records_of([{"n": 1, "items": [{"price": 1}, {"price": 9.99}]}], 1)
+    with pytest.raises(BadRecords, match=r"'items\.element\.price' does not fit its column \(long\)"):
+        sink.put(fraction)
+    lake.table.update_schema().rename_column("items.element.price", "old").commit()
+    drain(lake.sink({"moldau.column.types": f"{name}:double"}), fraction)
+    assert lake.rows()[1]["items"] == [{"old": None, "price": 1.0}, {"old": None, "price": 9.99}]
+
+
+def test_the_advice_names_a_nested_field_without_a_column(lake: Lake) -> None:
+    drain(lake.sink(), records_of([{"n": 0, "user": {"id": 1}}]))
+    sink = lake.sink({"iceberg.tables.evolve-schema-enabled": "false"})
+    with pytest.raises(BadRecords, match=r"has no column 'user\.role'; add it"):
+        sink.put(records_of([{"n": 1, "user": {"id": 2, "tags": [], "role": "admin"}}], 1))
+
+
+def test_a_declared_partition_column_may_be_missing_from_the_first_records(lake: Lake) -> None:
+    sink = lake.sink({PARTITION_BY: "country", "moldau.column.types": "country:string"})
+    sink.put(records_of([{"n": 0}]))
+    drain(sink, records_of([{"n": 1, "country": "CZ"}], 1))
+    assert lake.rows() == [{"n": 0, "country": None}, {"n": 1, "country": "CZ"}]
+
+
+def test_a_table_is_partitioned_by_a_field_with_dots_in_its_name(lake: Lake) -> None:
+    rows = [{"n": 0, "resource.service.name": "shop"}, {"n": 1, "resource.service.name": "cart"}]
+    drain(lake.sink({PARTITION_BY: "resource.service.name"}), records_of(rows))
+    assert lake.rows() == rows
 
 
 def test_nanoseconds_are_truncated_and_seconds_rejected(lake: Lake, caplog: pytest.LogCaptureFixture) -> None:
