@@ -25,6 +25,8 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
     be combined.
     """
     times, numbers, labels = _column_roles(columns)
+    if times and _has_repeats(rows, [times[0], *labels]):
+        numbers, labels = _with_integer_label(columns, numbers, labels)
     if not times or not numbers or len(labels) > LABELS_MAX:
         return None
     lines: dict[tuple[int, tuple[str | None, ...]], dict[float, float | None]] = {}
@@ -52,19 +54,18 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
 
 
 def bars_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> BarChart | None:
-    """Return a bar chart of a SQL result that has numbers, no time, and one row for each category, or else None.
+    """Return a bar chart of a SQL result that has numbers and one row for each category, or else None.
 
-    If all columns are numbers, a first column of integers is the category, as in a count by HTTP status.
+    A time after the first column only describes its category, as `max(time)` does, and is not drawn.
     """
     times, numbers, labels = _column_roles(columns)
-    if numbers and not labels and "INT" in columns[numbers[0]].type:
-        labels.append(numbers.pop(0))
-    if times or not numbers or not 1 <= len(labels) <= LABELS_MAX:
+    if not times and _has_repeats(rows, labels):
+        numbers, labels = _with_integer_label(columns, numbers, labels)
+    if 0 in times or not numbers or not 1 <= len(labels) <= LABELS_MAX:
         return None
-    categories = [tuple(row[at] for at in labels) for row in rows]
-    if len(rows) < 2 or len(set(categories)) < len(rows):
+    if len(rows) < 2 or _has_repeats(rows, labels):
         return None
-    titles = [" · ".join(map(_label, category)) for category in categories[:CATEGORIES_MAX]]
+    titles = [" · ".join(_label(row[at]) for at in labels) for row in rows[:CATEGORIES_MAX]]
     return BarChart(titles, numbers[:BAR_COLUMNS_MAX], len(numbers[BAR_COLUMNS_MAX:]))
 
 
@@ -74,6 +75,20 @@ def _column_roles(columns: Sequence[ResultColumn]) -> tuple[list[int], list[int]
     numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
     labels = [at for at in range(len(columns)) if at not in times and at not in numbers]
     return times, numbers, labels
+
+
+def _has_repeats(rows: Sequence[Sequence[str | None]], key: Sequence[int]) -> bool:
+    """Return whether two rows have the same values in the columns `key`."""
+    return len({tuple(row[at] for at in key) for row in rows}) < len(rows)
+
+
+def _with_integer_label(
+    columns: Sequence[ResultColumn], numbers: list[int], labels: list[int]
+) -> tuple[list[int], list[int]]:
+    """Return the numbers and labels, with a first number that is an integer as a label, as in a count by status."""
+    if len(numbers) > 1 and "INT" in columns[numbers[0]].type:
+        return numbers[1:], sorted([*labels, numbers[0]])
+    return numbers, labels
 
 
 def _label(value: str | None) -> str:

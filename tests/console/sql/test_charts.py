@@ -50,3 +50,16 @@ def test_a_leading_integer_is_the_category_if_there_is_no_other() -> None:
     assert bars_of([COUNT, COUNT], rows) == BarChart(["200", "404"], [1], 0)
     assert bars_of([ResultColumn("mean", "DOUBLE", True), COUNT], rows) is None
     assert bars_of([COUNT], [["1"], ["2"]]) is None
+
+
+def test_a_leading_integer_tells_rows_apart_that_would_repeat() -> None:
+    rows = [[FIRST, "200", "7"], [FIRST, "404", "1"], [SECOND, "200", "9"]]
+    assert chart_of([TIME, COUNT, COUNT], rows) == Chart([60, 120], [("200", [7, 9]), ("404", [1, None])])
+    rows = [["200", "a", "7"], ["404", "a", "1"]]
+    assert bars_of([COUNT, PAGE, COUNT], rows) == BarChart(["200 · a", "404 · a"], [2], 0)
+
+
+def test_a_time_that_describes_a_category_does_not_prevent_bars() -> None:
+    rows = [["a", "7", FIRST], ["b", "1", SECOND]]
+    assert chart_of([PAGE, COUNT, TIME], rows) is None
+    assert bars_of([PAGE, COUNT, TIME], rows) == BarChart(["a", "b"], [1], 0)
