@@ -46,11 +46,17 @@ def set_up_fallback() -> None:
 def set_up_library_fallback() -> None:
     """Format the unhandled records of the user's own program, but only if the environment names a valid format.
 
-    A service of `moldau up` would otherwise print its errors without a level.
+    A service of `moldau up` would otherwise print its errors without a level. The environment's level applies too,
+    unless the program has added a root handler or changed the root level.
     """
     with suppress(ConfigError):
-        if chosen_format():
-            set_up_fallback()
+        if not chosen_format():
+            return
+        set_up_fallback()
+        level = _chosen_level()
+        is_unconfigured = not logging.root.handlers and logging.root.level == logging.WARNING
+        if level is not None and is_unconfigured:
+            _apply_level(level)
 
 
 def set_up_logging(*informative: str) -> None:
@@ -69,8 +75,7 @@ def set_up_logging(*informative: str) -> None:
         for logger in map(logging.getLogger, informative):
             logger.setLevel(logger.level or ours.level or logging.INFO)
     else:
-        ours.setLevel(level)
-        logging.root.setLevel(max(level, logging.INFO))  # the DEBUG records of libraries may contain secrets
+        _apply_level(level)
     if form:
         # Without a root handler, the first call of a function such as `logging.warning` would install Python's format.
         logging.basicConfig(handlers=[_PartHandler(form, level)])
@@ -87,6 +92,11 @@ def _chosen_level() -> int | None:
     if name and name not in LEVELS:
         raise ConfigError(f"{LEVEL_VARIABLE} must be TRACE, DEBUG, INFO, WARN, ERROR or FATAL, not {name!r}")
     return LEVELS.get(name)
+
+
+def _apply_level(level: int) -> None:
+    logging.getLogger(MOLDAU_LOGGER).setLevel(level)
+    logging.root.setLevel(max(level, logging.INFO))  # the DEBUG records of libraries may contain secrets
 
 
 class _PartHandler(logging.Handler):

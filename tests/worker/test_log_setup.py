@@ -98,6 +98,24 @@ def test_a_users_program_gets_the_format_only_on_request(fresh, capsys, monkeypa
     assert capsys.readouterr().err.startswith(start)
 
 
+@pytest.mark.parametrize(
+    ("form", "own_setup", "expected"),
+    [
+        ("json", lambda: None, ["info", "warning"]),
+        ("", lambda: None, ["warning"]),
+        ("json", logging.basicConfig, ["warning"]),
+        ("json", lambda: logging.root.setLevel(logging.ERROR), []),
+    ],
+)
+def test_a_users_program_gets_the_level_unless_it_has_its_own(fresh, capsys, form, own_setup, expected):
+    fresh(form, "DEBUG")
+    own_setup()
+    set_up_library_fallback()
+    for name in ("debug", "info", "warning"):
+        getattr(logging.getLogger("shop"), name)(name)
+    assert re.findall("debug|info|warning", capsys.readouterr().err) == expected
+
+
 @pytest.mark.parametrize(("form", "level"), [("xml", ""), ("", "loud")])
 def test_an_unknown_value_is_rejected(fresh, form, level):
     fresh(form, level)
