@@ -24,6 +24,7 @@ RECORD_LINES_MAX = 1000  # a longer stack trace continues in another object
 _LOGGER = "output"
 _WAIT_S = 0.1  # how long a text waits for its next line
 _RULES = StackTraces(["java", "moldau", "node", "go"])
+_LINE_WITH_TIME = "00:00:00"
 _LEVELS = {
     severity.CRITICAL: logging.CRITICAL,
     severity.ERROR: logging.ERROR,
@@ -74,7 +75,10 @@ class JsonLines:
         text = self._text
         if text is None or len(text.lines) >= RECORD_LINES_MAX:
             return False
-        if (state := _RULES.next(text.state, line, text.lines[0])) is None:
+        # The rules join all lines of an exception's message only if the first line has a time, because they can then
+        # recognize the next record. A level, as in uvicorn's lines, serves that purpose too.
+        first_line = text.lines[0] if _stated_severity(text.lines[0]) == severity.PLAIN else _LINE_WITH_TIME
+        if (state := _RULES.next(text.state, line, first_line)) is None:
             return False
         text.lines.append(line)
         text.state = state
@@ -93,7 +97,7 @@ class JsonLogOutput(LogOutput):
         """Queue the records that these lines complete. The last text follows once the part pauses."""
         if part == OWN_NAME:
             self._flush_all()
-            self._queue([self._own_line(line) for line in lines if line])
+            self._queue([self._own_line("\n".join(lines))])  # The lines are one message, with one level.
             return
         with self._changed:  # A note from another thread flushes the texts too.
             self._queue(self._parts.setdefault(part, JsonLines(part)).add(lines))
@@ -122,10 +126,14 @@ class JsonLogOutput(LogOutput):
         return _with_part(OWN_NAME, as_log_line(text, "json", logger=_LOGGER))
 
 
+def _stated_severity(line: str) -> str:
+    return severity.stated_severity(line.encode(errors="replace"))
+
+
 def _level_of(message: str) -> int:
     """Return the level that a text states, or ERROR if it shows a failure. The default is INFO."""
     first, _, joined = message.partition("\n")
-    stated = severity.stated_severity(first.encode(errors="replace"))
+    stated = _stated_severity(first)
     if stated == severity.PLAIN and PYTHON_WARNING.match(first):
         return logging.WARNING
     found = raised_by_failure(stated, message, {}, None if stated == severity.PLAIN else joined)

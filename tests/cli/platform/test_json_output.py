@@ -4,12 +4,14 @@ import json
 
 import pytest
 
-from moldau.cli.platform.json_output import RECORD_LINES_MAX, JsonLines
+from moldau.cli.platform.json_output import RECORD_LINES_MAX, JsonLines, JsonLogOutput
+from moldau.cli.platform.supervisor import OWN_NAME
 
 TRACEBACK = 'Traceback (most recent call last):\n  File "api.py", line 3, in pay\n    pay()\nValueError: no card'
 RECORDS = [
     ("INFO", "INFO:     Application startup complete."),
     ("ERROR", f"ERROR:    Exception in ASGI application\n{TRACEBACK}"),
+    ("ERROR", f"ERROR:    Exception in ASGI application\n{TRACEBACK}\nFor more information, ask\n\nthe bank"),
     ("ERROR", TRACEBACK),
     ("WARN", f"WARNING:shop:retrying\n{TRACEBACK}"),
     ("ERROR", "[2030-01-01 00:00:00 +0000] [7] [ERROR] Worker failed to boot."),
@@ -36,3 +38,11 @@ def test_a_record_is_one_object_with_its_level(level, text):
 def test_an_endless_trace_is_split():
     text = "Traceback (most recent call last):" + "\n  frame" * RECORD_LINES_MAX
     assert [record["message"].count("\n") + 1 for record in converted(text)] == [RECORD_LINES_MAX, 1]
+
+
+def test_a_message_of_up_is_one_object(capfd):
+    output = JsonLogOutput([OWN_NAME])
+    output.write(OWN_NAME, ["error: api.py is invalid", "hint: fix it"])
+    output.close()
+    record = json.loads(capfd.readouterr().out)
+    assert (record["level"], record["message"]) == ("ERROR", "api.py is invalid\nhint: fix it")
