@@ -1,7 +1,7 @@
 """Defines the record in which a mirror stores how far it has selected a tenant's schemas.
 
     {"keytype":"NOOP","subject":"moldau.mirror","magic":0}
-        {"created_ms":5,"source_offset":9,"start_offset":4,"used_ids":[7],"positions":[["orders",0,120]]}
+        {"created_ms":5,"source_offset":9,"start_offset":4,"used_ids":[7],"positions":[["orders",0,120]],"key_ids":[2]}
 
 It is the last record of each write to the tenant's `_schemas`. If a crash loses it, the next leader repeats that work.
 The first write also begins with one, so that its records are never taken for a part of a raw copy.
@@ -26,6 +26,7 @@ class SelectionCheckpoint:
     start_offset: int = -1  # from here on, the tenant's topic has only selected entries; -1 if it was never cleaned
     used_ids: tuple[int | str, ...] = ()
     positions: tuple[tuple[str, int, int], ...] = ()  # the topic, partition and offset up to which ids were collected
+    key_ids: tuple[int | str, ...] = ()
 
     def encode(self) -> bytes:
         return encode(asdict(self))

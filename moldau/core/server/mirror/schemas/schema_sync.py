@@ -82,7 +82,7 @@ class SchemaSync:
         self._checkpoint_due_ms = 0
         self._completed_check: str | None = None
         self._decided_for: tuple[object, ...] = ()  # the inputs from which the next two fields were computed
-        self._selected = SelectedSchemas({}, [], [], [])
+        self._selected = SelectedSchemas({}, [], [], [], [])
         self._subject_names: list[str] = []
 
     def _run(self) -> Steps[list[MirrorProblem]]:
@@ -187,7 +187,9 @@ class SchemaSync:
         topics = {topic.name for name in mirrors for topic in topics_of(image, name)}
         topics.update(topic for name in mirrors for topic in promoted_topics(image, name))
         names = frozenset(topic.removeprefix(name_prefix(self._source.config)) for topic in topics)
-        selection = SchemaSelection(tuple(mirrors.values()), names, frozenset(scan.used_ids))
+        selection = SchemaSelection(tuple(mirrors.values()), names)
+        if self._source.config.scans_records:
+            selection = replace(selection, used_ids=frozenset(scan.used_ids), key_ids=frozenset(scan.key_ids))
         inputs = (selection, self._offered.position, self._held.position)
         if inputs != self._decided_for:
             self._decided_for = inputs
@@ -234,10 +236,12 @@ class SchemaSync:
             start_offset=start_offset,
             used_ids=tuple(sorted(scan.used_ids, key=str)),
             positions=tuple((*key, offset) for key, offset in sorted(scan.positions.items())),
+            key_ids=tuple(sorted(scan.key_ids, key=str)),
         )
         now_ms = self._env.clock.monotonic_ms()
         is_due = checkpoint.positions != stored.positions and now_ms >= self._checkpoint_due_ms
-        if not (records or is_due or start_offset != stored.start_offset or checkpoint.used_ids != stored.used_ids):
+        has_new_ids = (checkpoint.used_ids, checkpoint.key_ids) != (stored.used_ids, stored.key_ids)
+        if not (records or is_due or has_new_ids or start_offset != stored.start_offset):
             return False
         self._checkpoint_due_ms = now_ms + CHECKPOINT_MS
         for key, value in [*records, SchemasRecord(CHECKPOINT_KEY, checkpoint.encode())]:

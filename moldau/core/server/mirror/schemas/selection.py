@@ -24,6 +24,7 @@ class SelectedSchemas(NamedTuple):
     kept: list[str]  # not selected, but the tenant already has them and its records use them
     needed: list[str]  # the records use a version that the tenant does not get
     withheld: list[str]  # all subjects of which the tenant lacks a version
+    suspected: list[str]  # keys look as if they use a version that the tenant does not get
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +33,8 @@ class SchemaSelection:
 
     mirrors: tuple[MirrorConfig, ...]  # all mirrors from the source into the tenant
     topics: frozenset[str] = frozenset()  # the source's names of the copied topics
-    used_ids: frozenset[int | str] = frozenset()  # the schema ids and GUIDs that were seen in their records
+    used_ids: frozenset[int | str] = frozenset()  # the schema ids and GUIDs in their values and headers
+    key_ids: frozenset[int | str] = frozenset()  # what looked like ids in their keys
 
     def apply(self, source: Entries, held: Entries) -> SelectedSchemas:
         """Return what the tenant should have. `held` has its present entries."""
@@ -53,8 +55,9 @@ class SchemaSelection:
         return SelectedSchemas(
             {**settings, **versions},
             kept=_subjects_of(kept),
-            needed=_subjects_of(self._in_use(withheld, versions)),
+            needed=_subjects_of(self._in_use(self.used_ids, withheld, versions)),
             withheld=_subjects_of(withheld),
+            suspected=_subjects_of(self._in_use(self.key_ids - self.used_ids, withheld, versions)),
         )
 
     def _includes(self, subject: str) -> bool:
@@ -69,14 +72,14 @@ class SchemaSelection:
     def _kept(self, all_versions: Entries, held: Entries, selected: Entries) -> list[SchemasKey]:
         """Return the versions that are not selected, but stay because the tenant has them and its records use them."""
         readable = {key: entry for key, entry in all_versions.items() if key in held and held[key].id == entry.id}
-        in_use = self._in_use(readable, selected)
+        in_use = self._in_use(self.used_ids | self.key_ids, readable, selected)
         # Later records may use any version of a record type. Of another topic's subject, they use only what was copied.
         record_types = {key.name for key in in_use if _is_named_after_record(key.name or "")}
         return [key for key in readable if key in in_use or key.name in record_types]
 
-    def _in_use(self, candidates: Entries, present: Entries) -> set[SchemasKey]:
-        """Return one of the candidates for each id that records use, and that no present version has."""
-        missing = set(self.used_ids).difference(*(entry.identifiers for entry in present.values()))
+    def _in_use(self, ids: Iterable[int | str], candidates: Entries, present: Entries) -> set[SchemasKey]:
+        """Return one of the candidates for each of the ids that no present version has."""
+        missing = set(ids).difference(*(entry.identifiers for entry in present.values()))
         in_use = set()
         for key in sorted((key for key, entry in candidates.items() if missing & entry.identifiers), key=self._rank):
             if missing & candidates[key].identifiers:

@@ -17,9 +17,10 @@ _LISTED_SUBJECTS = 20  # in each message
 def selection_problems(mirror: str, config: MirrorConfig, selected: SelectedSchemas) -> Iterator[MirrorProblem]:
     """Yield a problem if records use schemas that the tenant lacks, and notes about the other unselected subjects.
 
-    The problem blocks a promotion, because no mirror can add schemas to a tenant afterwards.
+    The problem blocks a promotion, because no mirror can add schemas to a tenant afterwards. Keys cause only a
+    note without a ready command, because ordinary binary keys would make it add the subjects of other teams.
     """
-    needed = selected.needed if config.scans_records else []
+    needed = selected.needed
     if needed:
         yield MirrorProblem(
             f"records use schemas that tenant {config.tenant} does not get; a note in `moldau mirror status {mirror}` "
@@ -28,18 +29,26 @@ def selection_problems(mirror: str, config: MirrorConfig, selected: SelectedSche
         )
         # The command has a note of its own, because other commands shorten a long problem.
         yield MirrorProblem(
-            f"to add the subjects that the records use, run `{_adding_command(mirror, config, needed)}`. "
-            "Leave out any that the team may not read, and then also set schemas.scan=false",
+            "check that the team may read each of these subjects, because binary values can look like any schema id. "
+            f"Then run `{_adding_command(mirror, config, needed)}`. If you leave one out, also set schemas.scan=false",
+            is_note=True,
+        )
+    if selected.suspected:
+        yield MirrorProblem(
+            f"some keys look as if they use schemas that tenant {config.tenant} does not get. Ignore this for binary "
+            "keys, such as windowed ones. If a registry's serializer wrote the keys, add their subjects to "
+            f"schemas.subjects before the promotion: {some_of(selected.suspected, _LISTED_SUBJECTS)}",
             is_note=True,
         )
     if selected.kept:
         yield MirrorProblem(
             "these subjects are not selected, so they stay only because records use them, and get no new versions: "
             f"{some_of(selected.kept, _LISTED_SUBJECTS)}. "
-            f"If the team may read them, run `{_adding_command(mirror, config, selected.kept)}`",
+            f"If the team may read them, run `{_adding_command(mirror, config, selected.kept)}`. "
+            "To remove all that are not selected, set schemas.scan=false",
             is_note=True,
         )
-    listed = {*needed, *selected.kept}
+    listed = {*needed, *selected.suspected, *selected.kept}
     if others := [name for name in selected.withheld if name not in listed]:
         yield MirrorProblem(
             f"tenant {config.tenant} does not get these subjects; add any that it needs, also for topics that move "

@@ -73,6 +73,20 @@ def test_a_used_schema_needs_a_setting_and_a_replaced_schema_stops_the_selection
     assert "bytes" not in stored_schemas(sites.new, "red")
 
 
+def test_a_subject_that_was_added_by_mistake_can_be_removed(sites):
+    sites.write("orders", (prefix(3) + b"windowed", None))
+    start_mirror(sites.new, sites.old, MIRROR | {"schemas.subjects": "com.Order"})
+    assert "windowed ones" in str(wait_until_caught_up(sites.new).notes)
+    with mirror_control(sites.new) as control:
+        control.alter({"schemas.subjects": ".*"})
+        assert "blue-key" in sites.schemas()
+        control.alter({"schemas.subjects": "com.Order"})
+        assert "blue-key" in sites.schemas()
+        control.alter({"schemas.scan": "false"})
+    text = sites.schemas()
+    assert ("com.Order" in text, "blue-key" in text) == (True, False)
+
+
 def test_the_cleaning_of_a_raw_copy_is_repeated_if_it_ends_after_a_tombstone(sites, monkeypatch):
     append_own = MirroredPartition.append_own
 

@@ -2,8 +2,10 @@
 
 import random
 import shlex
+import struct
 import uuid
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +17,7 @@ from moldau.core.server.mirror.schemas.checkpoint import SelectionCheckpoint
 from moldau.core.server.mirror.schemas.schema_log import SchemaLog
 from moldau.core.server.mirror.schemas.selection import SchemaSelection
 from moldau.core.server.mirror.schemas.selection_problems import selection_problems
-from moldau.core.server.mirror.schemas.usage_scan import schema_ids
+from moldau.core.server.mirror.schemas.usage_scan import UsageScan, schema_ids
 from moldau.registry.store.state import RegistryState
 from moldau.serialization.wire_format import VALUE_HEADER, prefix
 from tests.support.mirrors import schema_record
@@ -117,8 +119,30 @@ def test_a_schema_that_the_source_has_deleted_stays_as_soft_deleted():
 
 def test_ids_are_read_from_prefixes_and_headers_but_not_from_longs():
     guid = uuid.UUID(int=5)
-    record = Record(0, 0, (7 << 24).to_bytes(8), prefix(3) + b"x", ((VALUE_HEADER, b"\1" + guid.bytes),))
+    record = Record(0, 0, None, prefix(3) + b"x", ((VALUE_HEADER, b"\1" + guid.bytes),))
     assert list(schema_ids(record)) == [3, str(guid)]
+    assert list(schema_ids(Record(0, 0, None, (7 << 24).to_bytes(8)))) == []
+
+
+def selection_for_key(key, held):
+    scan = UsageScan(SelectionCheckpoint(0), Mock(), Mock())
+    scan.collect([Record(0, 0, key, prefix(4))], known=range(1, 12))
+    ids = (frozenset(scan.used_ids), frozenset(scan.key_ids))
+    return SchemaSelection((MIRROR,), frozenset({"red"}), *ids).apply(SOURCE, held)
+
+
+def test_a_windowed_key_neither_blocks_a_promotion_nor_gets_into_a_command():
+    windowed_long = struct.pack(">qq", 110_000_000, 1_798_900_000_000)
+    suspicion, others = selection_problems("old", MIRROR, selection_for_key(windowed_long, held={}))
+    assert (suspicion.is_note, others.is_note) == (True, True)
+    assert suspicion.text.endswith(": blue-value")
+    assert "`" not in suspicion.text
+    assert "blue-value" not in others.text
+
+
+def test_the_id_of_a_key_keeps_what_the_tenant_has():
+    result = selection_for_key(prefix(7) + b"x", held=SOURCE)
+    assert (result.kept, result.suspected) == (["com.Order"], [])
 
 
 @pytest.mark.parametrize("commit", [False, True])
@@ -154,3 +178,4 @@ def test_the_stored_checkpoint_is_read_only_by_its_own_mirror():
     log = replayed([(key, value)])
     assert SelectionCheckpoint.of(log, 5) == SelectionCheckpoint(5, 9, 4, (7, "g"), (("orders", 0, 120),))
     assert SelectionCheckpoint.of(log, 6) == SelectionCheckpoint(6, source_offset=1)
+    assert SelectionCheckpoint.of(replayed([(key, b'{"created_ms":5,"key_ids":[2]}')]), 5).key_ids == (2,)
