@@ -10,6 +10,7 @@ import hashlib
 import json
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 from moldau.core.base.errors import some_of
 from moldau.core.base.ids import UUID_SIZE
@@ -50,12 +51,14 @@ class AclSync:
         config: MirrorConfig,
         unrelated: Mapping[str, Tenant],
         consumed: Mapping[str, set[str]],
+        source_topics: Iterable[str] = (),
     ) -> None:
         self._unrelated = unrelated  # the local tenants that the source does not have
         self._image = image
         self._mirror = mirror
         self._config = config
         self._consumed = consumed  # the topics of the source's groups, for a mirror of selected topics into a tenant
+        self._source_topics = {name_prefix(config) + name for name in source_topics}  # mirrored or not
         promoted = promoted_topics(image, mirror)
         patterns = set(promoted.values())
         self._topics = sorted({*promoted, *(topic.name for topic in topics_of(image, mirror))})
@@ -112,7 +115,8 @@ class AclSync:
         if self._config.tenant:
             own_topics = set(self._topics) - {name_prefix(self._config) + SCHEMAS_TOPIC}
             names = NameAcls(self._image, self._mirror, self._config, acls)
-            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls, names.is_own).of_other_teams(of_clients)
+            is_own = partial(names.is_own, source_topics=self._source_topics)
+            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls, is_own).of_other_teams(of_clients)
             of_clients = [acl for acl in of_clients if acl not in foreign]
             users |= {acl.principal for acl in of_clients if not _denies(acl)}
             of_other_names = self._on_other_names(names, users)

@@ -7,7 +7,7 @@ create later. All names here have the tenant's prefix.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 
 from moldau.core.base.errors import some_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -71,10 +71,14 @@ class NameAcls:
             and (denial.principal == grant.principal or has_members(denial) or has_members(grant))
         ]
 
-    def is_own(self, acl: AclBinding) -> bool:
-        """Return whether an ACL covers only one of the tenant's subjects, or only names that the mirror selects."""
+    def is_own(self, acl: AclBinding, source_topics: Container[str]) -> bool:
+        """Return whether an ACL covers only one of the tenant's subjects, or only names that the mirror selects.
+
+        The tenant may get the subject of another team's topic. An ACL on that name is a right on the topic too.
+        """
         is_on_subject = acl.resource == AclResourceType.TOPIC and acl.name in self._subjects
-        return self._is_selected(acl) or (is_on_subject and acl.pattern == PatternType.LITERAL)
+        is_only_on_subject = is_on_subject and acl.pattern == PatternType.LITERAL and acl.name not in source_topics
+        return self._is_selected(acl) or is_only_on_subject
 
     def _is_selected(self, acl: AclBinding) -> bool:
         if acl.resource == AclResourceType.TOPIC and ":" in acl.name:

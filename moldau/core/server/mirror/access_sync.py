@@ -134,6 +134,7 @@ class AclCopier:
             source.config,
             tenants.unrelated(controller.latest, source.config),
             self.consumed,
+            [topic.name for topic in metadata.topics if topic.name],
         )
         is_missing = partial(tenants.is_missing, controller.latest)
         for records in sync.steps(acls, is_missing, allows_everyone=self.node.allow_everyone_without_acl):

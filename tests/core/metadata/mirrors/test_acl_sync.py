@@ -26,8 +26,8 @@ def mirrored(*names):
     return replayed(image, [ConfigRecord(ResourceType.TOPIC, name, MIRROR, "old") for name in names])
 
 
-def synced(image, config, text):
-    for records in AclSync(image, "old", config, {}, CONSUMED).steps(
+def synced(image, config, text, source_topics=()):
+    for records in AclSync(image, "old", config, {}, CONSUMED, source_topics).steps(
         parse(text), lambda _: False, allows_everyone=False
     ):
         image = replayed(image, records) if records else image
@@ -132,6 +132,13 @@ def seen_by_tenant(image):
 )
 def test_a_team_keeps_its_rights_on_subjects_and_future_topics_and_gains_none(source, copied):
     assert seen_by_tenant(synced(with_subject(), HR, HR_READS + source)) == set(parse(HR_READS + copied))
+
+
+@pytest.mark.parametrize(("source_topics", "is_copied"), [(["hr-pay"], True), (["hr-pay", "co.Pay"], False)])
+def test_a_user_of_another_teams_topic_stays_shared_if_the_tenant_gets_its_subject(source_topics, is_copied):
+    source = HR_READS + "allow User:hr read on topic co.Pay\nallow User:hr write on transactional-id copier"
+    image = synced(with_subject(), HR, source, source_topics)
+    assert ("t.copier" in {acl.name for acl in image.acls.values()}) == is_copied
 
 
 def test_a_prefix_does_not_open_a_topic_that_the_tenant_already_has():
