@@ -21,6 +21,7 @@ from moldau.eventstore.events.codec import EventCodec, EventTypes, Upcast
 from moldau.eventstore.events.metadata import encode_metadata
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.live.live_feed import LiveFeed, new_subscriber
+from moldau.eventstore.live.shared_loads import SharedLoads
 from moldau.eventstore.live.subscriber import BUFFER_BYTES, Subscriber
 from moldau.eventstore.logs.deletions import list_name
 from moldau.eventstore.logs.log import PAGE, EventLog, StreamQuery
@@ -152,6 +153,7 @@ class Store:
     def _start_empty(self) -> None:
         """Create new caches and locks, because a reopened store may use another event loop or a recreated topic."""
         self._live = LiveFeed(self.parts)
+        self._shared_loads = SharedLoads(self.load)
         self._loader = StateLoader(self.parts, self._cache_bytes)
         self._writer = StreamWriter(self.parts, self._loader, self._conflict_timeout_s, self._command_receipts)
 
@@ -624,14 +626,12 @@ class Store:
         """
         # The position is taken before the first load, so that no event falls between the two.
         async with aclosing(self.subscribe(after=await self.end(), streams=[stream])) as events:
-            while True:
-                state, version = await self.load(decider, stream)
-                yield state, version
-                async for recorded in events:
-                    if recorded.version > version:
-                        break
-                else:
-                    return
+            state, version = await self.load(decider, stream)
+            yield state, version
+            async for recorded in events:
+                if recorded.version > version:
+                    state, version = await self._shared_loads.load(decider, recorded.stream, recorded.version)
+                    yield state, version
 
     async def _follow(self, subscriber: Subscriber, after: Position | None) -> AsyncGenerator[Recorded]:
         async with aclosing(self._live.follow(subscriber, after)) as lists:

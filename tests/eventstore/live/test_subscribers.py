@@ -257,6 +257,38 @@ def test_a_follower_gets_each_newest_state_once_until_the_stream_is_deleted():
     with_store(case)
 
 
+class SlowReads(MemoryLog):
+    """Counts the reads of streams, and lets other tasks run during each."""
+
+    reads = 0
+
+    async def read_streams(self, queries):
+        self.reads += 1
+        for _ in range(20):
+            await asyncio.sleep(0)
+        return await super().read_streams(queries)
+
+
+AMOUNTS = Decider(list, lambda *_: [], lambda amounts, event: [*amounts, event.amount])
+
+
+@pytest.mark.parametrize(("decider", "state", "loads"), [(BALANCE, 4, 1), (AMOUNTS, [4], 10)])
+def test_followers_share_the_load_of_an_immutable_state(decider, state, loads):
+    async def main():
+        async with Store("t", [Deposited], log=(log := SlowReads())) as store:
+            followers = [store.follow(decider, "a") for _ in range(10)]
+            await next_of(followers)
+            await store.append("a", [Deposited(4)], expected=0)
+            log.reads = 0
+            results = await next_of(followers)
+            assert results == [(state, 1)] * 10
+            assert log.reads == len({id(each) for each, _ in results}) == loads
+            await store.delete("a")
+            assert {type(error) for error in await next_of(followers)} == {StreamDeleted}
+
+    asyncio.run(main())
+
+
 def test_a_sync_store_follows_a_state():
     with SyncStore("t", [Deposited], log=MemoryLog()) as store, closing(store.follow(BALANCE, "a")) as states:
         assert next(states) == (0, 0)
