@@ -25,6 +25,7 @@ from moldau.connect.converters.registry.value_mapper import ValueMapper
 from moldau.connect.records import Schema
 from moldau.connect.s3.formats import Chunk, FileFormat
 from moldau.connect.s3.settings import S3Settings
+from moldau.connect.s3.type_conflicts import TypeConflicts
 from moldau.connect.transforms.schemas import SchemaCache
 
 logger = logging.getLogger("moldau.connect")
@@ -73,6 +74,7 @@ class Parquet(FileFormat):
         self._arrow_types = SchemaCache(_arrow_type)
         # Each topic's field types from earlier files. They are used for fields that are all null in the current file.
         self._known: dict[str, ColumnType] = {}
+        self._conflicts = TypeConflicts(settings.name)
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         """Determine the Parquet type of the values, and hold them until their file is written."""
@@ -106,6 +108,7 @@ class Parquet(FileFormat):
         if len(self._known) >= _TOPICS_MAX:
             del self._known[next(iter(self._known))]
         self._known[topic] = column_types.updated(known, shape)
+        self._conflicts.check(topic, self._columns(known), self._columns(shape))
         shape = column_types.without_nulls(shape, known)
         if self._warns_of_valueless and (paths := column_types.valueless_paths(shape)):
             self._warns_of_valueless = False
@@ -115,6 +118,12 @@ class Parquet(FileFormat):
                 *(self._name, paths[0]),
             )
         return column_types.without_valueless(shape) if self._omits_valueless else shape
+
+    def _columns(self, shape: ColumnType) -> ColumnType:
+        """Return the columns that values of this type get in a file, as a struct."""
+        if self._omits_valueless:
+            shape = column_types.without_valueless(shape)
+        return shape if shape.name == "struct" else column_types.nested("struct", {_VALUE: shape})
 
     def file(self, shape: Any, chunks: Sequence[bytes | _HeldColumn]) -> bytes:
         """Return a Parquet file with the chunks' values. `shape` has the column types."""

@@ -133,8 +133,9 @@ class S3Settings(Connector):
         str,
         None,
         allowed=["keep", "omit"],
-        doc="Whether to write a column for a list or object that is empty in all records of a file. By default the "
-        "column is written, with a warning.",
+        doc="Whether to write a column for a list or object that has no type in a file, such as `[]` or "
+        '`{"a": null}`. By default the column is written, with a warning for the first such field. This does not apply '
+        "to `{}`, which is written as JSON text.",
     )
     parquet_codec = Setting(
         "parquet.codec",

@@ -157,6 +157,12 @@ def test_a_list_or_object_without_any_value_is_kept_or_omitted_as_set(
     assert caplog.text.count("'tags' is empty in all records") == (choice is None)
 
 
+@pytest.mark.parametrize("settings", [{}, {"parquet.empty.fields": "omit"}])
+def test_an_object_without_fields_is_json_text(settings: dict[str, str], caplog: pytest.LogCaptureFixture) -> None:
+    assert rows(written(records_of([{"id": 1, "meta": {}}]), PARQUET | settings)) == [{"id": 1, "meta": "{}"}]
+    assert caplog.messages == []
+
+
 def any_value(random: Random, depth: int) -> Any:
     choice = random.randrange(4 if depth else 2)
     if choice == 2:
