@@ -114,6 +114,24 @@ def test_conditions_on_event_time_bound_the_state(condition, zone, bound, recwar
     assert any("grows without bound" in str(warning) for warning in recwarn) == (bound == "at any time")
 
 
+@pytest.mark.parametrize(
+    "join",
+    [
+        "JOIN b ON a.id = b.id AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '1 hour'",
+        "ASOF JOIN b ON a.id = b.id AND a.ts >= b.ts",
+    ],
+)
+def test_the_growth_warning_names_the_option_that_bounds_the_join(join, recwarn):
+    def warnings_with(option):
+        recwarn.clear()
+        tables = "".join(f"CREATE TABLE {name} (id INT, ts TIMESTAMP) {option};" for name in "ab")
+        App("shop").sql(f"{tables} CREATE MATERIALIZED VIEW v AS SELECT a.id FROM a {join}")
+        return " ".join(str(warning.message) for warning in recwarn)
+
+    assert "WITH (timestamp = 'COLUMN')" in warnings_with("")
+    assert "stores every row" not in warnings_with("WITH (timestamp = 'ts')")
+
+
 def test_an_asof_join_warns_that_an_aggregation_has_no_versions():
     view = "CREATE MATERIALIZED VIEW w AS SELECT id, max(_timestamp) AS since FROM items GROUP BY id"
     with pytest.warns(Warning, match="only the current rows"):

@@ -34,7 +34,10 @@ from moldau.streams.sql.topics.tables import DeclaredTable
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
-_GROWTH = "this ASOF JOIN stores every row of a stream. To limit that, compare both timestamp columns with >= or >"
+_GROWTH = (
+    "this ASOF JOIN stores every row of a stream. To limit that, declare each table's time column in CREATE TABLE ... "
+    "WITH (timestamp = 'COLUMN'), and compare the two columns with >= or >"
+)
 _ONLY_CURRENT_ROWS = (
     "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
     "grows without bound. To see earlier versions, declare the topic with CREATE TABLE and a PRIMARY KEY, and "

@@ -30,8 +30,9 @@ from moldau.streams.sql.steps.joins.time_bounds import time_bound, window_size
 from moldau.streams.sql.translation import Translation
 
 _GROWTH = (
-    "this join stores every row of a stream. Limit the difference between the two timestamp columns with BETWEEN, "
-    "join on window_start, or look up a keyed table with ASOF JOIN or FOR SYSTEM_TIME AS OF proctime()"
+    "this join stores every row of a stream. Declare each table's time column in CREATE TABLE ... WITH "
+    "(timestamp = 'COLUMN'), and limit the difference between the two columns with BETWEEN. Alternatively, join on "
+    "window_start, or look up a keyed table with ASOF JOIN or FOR SYSTEM_TIME AS OF proctime()"
 )
 
 
