@@ -5,7 +5,7 @@ import io
 import re
 import shutil
 from itertools import pairwise
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from rich.console import Console
@@ -15,6 +15,7 @@ from moldau.cli.platform import once, resources
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.once import in_flow_order
+from moldau.cli.platform.parts import supervised_part
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.parts.supervised_part import SupervisedPart
 from moldau.cli.platform.platform_file import SupervisorConfig
@@ -149,3 +150,24 @@ def test_a_stop_is_not_orderly_if_the_broker_exits_with_an_error(kind, exit_code
     process.spec = PartSpec(kind, "part", {})
     part = SupervisedPart(process, SupervisorConfig(), spawn=Mock(), note=Mock(), may_restart=Mock())
     assert asyncio.run(part.stop_in_time()) is is_orderly
+
+
+@pytest.mark.parametrize("exits", [False, True])
+def test_a_service_is_announced_only_once_its_port_listens(monkeypatch, exits):
+    spec = PartSpec(PartKind.SERVICES, "services.web", {}, url="http://localhost:8000")
+    process = Mock(exit_code=None, start=AsyncMock(), until=AsyncMock(return_value=True))
+    process.spec = spec
+    events = []
+
+    def is_listening(_):
+        is_open = len(events) == 2
+        events.append("open" if is_open else "closed")
+        if exits and len(events) == 2:
+            process.exit_code = 1
+        return is_open
+
+    monkeypatch.setattr(supervised_part, "is_listening", is_listening)
+    monkeypatch.setattr(supervised_part, "_PORT_POLL_S", 0)
+    asyncio.run(SupervisedPart(process, SupervisorConfig(), Mock(), events.append, AsyncMock())._run_process())
+    announced = [] if exits else ["open", "services.web is running at http://localhost:8000"]
+    assert events == ["closed", "closed", *announced]

@@ -163,7 +163,8 @@ class SupervisedPart(ProcessSupervisor):
         process = self.process
         self.state = PartState.STARTING
         is_service = self.spec.kind is PartKind.SERVICES
-        if is_service and self.spec.url and await asyncio.to_thread(is_listening, self.spec.url):
+        must_listen = is_service and bool(self.spec.url)
+        if must_listen and await asyncio.to_thread(is_listening, self.spec.url):
             await process.kill()  # Another program has the port, and would be mistaken for this service.
             self.error = f"another program listens on {self.spec.url}"
             return
@@ -174,15 +175,21 @@ class SupervisedPart(ProcessSupervisor):
             return
         if process.exit_code is None:
             self.state = PartState.RUNNING
-            self._note(f"{self.spec.name} is running{f' at {self.spec.url}' if self.spec.url else ''}")
+            if not must_listen:
+                self._note_running()
         if process.is_ready:
             self.was_ready.set()
             self.first_attempt.set()
         if is_service:
             await self._wait_for_port(process)
+        if must_listen and process.exit_code is None:
+            self._note_running()  # The line has the address, so it must wait until that address works.
         await process.until()
         self.error = process.describe_exit()
         self.failures += (process.exit_code or 0) > 0
+
+    def _note_running(self) -> None:
+        self._note(f"{self.spec.name} is running{f' at {self.spec.url}' if self.spec.url else ''}")
 
     async def _wait_for_port(self, process: PartProcess) -> None:
         """Wait until a service listens on its port or exits. If the port is only a guess, give up after a timeout."""
