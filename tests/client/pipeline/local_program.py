@@ -31,7 +31,7 @@ def running_here(program: ShopProcess, **environment: str) -> Iterator[Future[in
             "moldau.streams.runtime.process",
             ShutdownFlag=lambda: stopping,
             shutdown_on_signals=nullcontext,
-            show_progress=lambda: None,
+            set_up_logging=lambda *_: None,
             reduce_gc_frequency=lambda: None,
         ),
         ThreadPoolExecutor(1) as thread,
