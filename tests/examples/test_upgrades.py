@@ -31,10 +31,11 @@ from tests.interop.commands.test_cli import Shell
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.fake_search import FakeSearch
+from tests.support.apps.iceberg_lake import Lake, s3_properties
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.released_examples import Version, examples_of, has_changed_since, versions_of
-from tests.support.apps.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, client_for, download
+from tests.support.apps.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, S3Server, client_for, download
 from tests.support.apps.web_server import WebServer
 from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -241,6 +242,25 @@ def syslog_archive(old: Version, today: Version, directory: Path) -> None:
         assert database.execute(statement, [files]).fetchall() == [(2,)] * 100
 
 
+def otel_lake(old: Version, today: Version, directory: Path) -> None:
+    """The table has the records of both runs once."""
+    with S3Server(directory / "store") as store:
+        variables = {
+            "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "S3_URL": store.url,
+            "S3_BUCKET": BUCKET,
+        }
+        for first, version in ((0, old), (100, today)):
+            port = free_port()
+            with version.up("--set=up.drain.timeout.ms=40000", OTLP_ADDRESS=f"127.0.0.1:{port}", **variables):
+                wait_until(lambda port=port: is_open(port), "the listener", timeout_s=PATIENCE_S)
+                version.python("sample.py", first, OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{port}")
+        with Lake(old.data, s3_properties(store.url)) as lake:
+            assert sorted(row["order"] for row in lake.rows()) == list(range(200))
+
+
 @contextmanager
 def captured_database() -> Iterator[tuple[Database, dict[str, str]]]:
     """Run a PostgreSQL server, and yield its database with the variables by which an example finds it."""
@@ -306,6 +326,7 @@ SCENARIOS: dict[str, Scenario] = {
     "log_pipeline": log_pipeline,
     "nginx_alerts": nginx_alerts,
     "orders": orders_platform,
+    "otel_lake": otel_lake,
     "revenue": revenue,
     "secured": secured_tenants,
     "syslog_archive": syslog_archive,
