@@ -89,7 +89,13 @@ QUESTIONS = (
     Question("Mirroring", "mirror", ": rate, (uncompressed|lz4)", 3.0),
     Question("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second", 4.0, in_readme=True),
     Question("PostgreSQL capture", "capture-postgresql", "rate", 2.0, in_readme=True),
-    Question("SQL sink", "connect-sql", "rate", 0.85),
+    Question(
+        "SQL, Parquet and Iceberg sinks",
+        "connect-sql",
+        "rate",
+        0.85,
+        further=(Question("data lakes", "connect", "rate per CPU second", 3.0, suffixes=("-parquet", "-iceberg")),),
+    ),
     Question(
         "Copying captured changes, per core",
         "connect-changes",
@@ -132,8 +138,8 @@ QUESTIONS = (
     ),
     Question("The worst shape of input", "streams-shapes", "worst shape against its target", 1.0),
     Question("A dashboard's query", "sql-dashboard", "median", 2.0),
-    Question("Appending events, 1 writer", "events-append-1", "1 client", 1.3, in_readme=True),
-    Question("Appending events, 32 writers", "events-append-32", "32 clients", 5.0, in_readme=True),
+    Question("Appending events, 1 writer", "events-append-1", "1 client", 1.0, in_readme=True),
+    Question("Appending events, 32 writers", "events-append-32", "32 clients", 6.0, in_readme=True),
     Question("A projection of events", "projection-postgresql-event", "per event", 5.0),
     Question("Readers on 12 partitions, delay and CPU", "readers-12-partitions", "p50|CPU", 1.5),
 )
