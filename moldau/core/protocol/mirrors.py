@@ -125,6 +125,12 @@ class MirrorConfig:
         "sync.interval.ms", 5000, at_least=100, doc="How often topics, settings, group offsets and ACLs are copied."
     )
     copies_acls: bool = option("sync.acls", True, doc="Whether ACLs are copied. Turning it off keeps earlier copies.")
+    copies_shared_acls: bool = option(
+        "sync.acls.shared",
+        False,
+        doc="With `tenant` and `topics`, whether the ACLs of the topics' users on groups and transactional ids are all "
+        "copied, even if their names may be another team's. The tenant can see these names.",
+    )
     state: str = option("state", MIRRORING, choices=STATES, internal=True, doc="How far the promotion has come.")
     promoting: str = option(PROMOTING, "", internal=True, doc="The pattern of an unfinished promotion of some topics.")
     is_forced: bool = option("forced", False, internal=True, doc="Whether the promotion may have lost records.")

@@ -115,8 +115,9 @@ class AclSync:
         if self._config.tenant:
             own_topics = set(self._topics) - {name_prefix(self._config) + SCHEMAS_TOPIC}
             names = NameAcls(self._image, self._mirror, self._config, acls)
-            is_own = partial(names.is_own, source_topics=self._source_topics)
-            foreign = TeamAcls(own_topics, self._consumed, of_topics, acls, is_own).of_other_teams(of_clients)
+            if not self._config.copies_shared_acls:
+                is_own = partial(names.is_own, source_topics=self._source_topics)
+                foreign = TeamAcls(own_topics, self._consumed, of_topics, acls, is_own).of_other_teams(of_clients)
             of_clients = [acl for acl in of_clients if acl not in foreign]
             users |= {acl.principal for acl in of_clients if not _denies(acl)}
             of_other_names = self._on_other_names(names, users)

@@ -73,6 +73,15 @@ def test_a_shared_users_role_shows_no_topic_of_another_team():
     assert seen_by_tenant(image) == set(parse("allow User:ops read on topic red-orders"))
 
 
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_a_setting_copies_the_transactional_ids_of_a_shared_user(is_copied):
+    config = MirrorConfig(tenant="t", topics="red-.*", copies_shared_acls=is_copied)
+    source = RED + "allow User:red read on topic other\nallow User:red write on transactional-id shop"
+    names = {acl.name for acl in synced(mirrored("t.red-orders"), config, source).acls.values()}
+    assert ("t.shop" in names) == is_copied
+    assert "t.other" not in names
+
+
 def test_a_withheld_acl_is_listed_until_it_is_created_here():
     config = MirrorConfig(tenant="t", topics="red-.*")
     source = parse(RED + "allow User:red read on topic other\nallow User:red write on transactional-id shop")
