@@ -18,12 +18,11 @@ from moldau.connect.columnar.arrays import plain_column
 from moldau.connect.columnar.column_types import is_double
 from moldau.connect.columnar.values import UNWRITABLE, plain_json
 from moldau.connect.json_numbers import NON_FINITE
+from moldau.connect.parsing.timestamps import EPOCH_SECONDS
 from moldau.connect.transforms.data import parsed
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECONDS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
-# As seconds, these numbers are the years 2001 to 2286. As milliseconds, they would all be in early 1970.
-_SECONDS = range(10**9, 10**10)
 _NANOSECONDS = re.compile(r"([.,]\d{6})0*[1-9]\d*")  # `fromisoformat` would drop the digits after the group.
 _LOSSLESS_CASTS = {  # Arrow raises an error if one of these casts would change a value.
     (pa.string(), pa.large_string()),
@@ -102,7 +101,7 @@ def without_nanoseconds(value: Any) -> Any:
 
 def is_in_seconds(value: Any) -> bool:
     """Return whether a value for a timestamp column looks like seconds since 1970, instead of milliseconds."""
-    return type(value) is int and value in _SECONDS
+    return type(value) is int and value in EPOCH_SECONDS
 
 
 def is_empty(value: Any) -> bool:
@@ -145,7 +144,7 @@ def _are_milliseconds(array: pa.Array) -> bool:
     lowest, highest = pc.min_max(array).as_py().values()
     if lowest is None:
         return False
-    may_be_seconds = lowest < _SECONDS.stop and highest >= _SECONDS.start
+    may_be_seconds = lowest < EPOCH_SECONDS.stop and highest >= EPOCH_SECONDS.start
     return lowest in _MILLISECONDS and highest in _MILLISECONDS and not may_be_seconds
 
 

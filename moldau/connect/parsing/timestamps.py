@@ -18,6 +18,8 @@ from zoneinfo import ZoneInfo
 
 from moldau.connect.parsing.repeated_hours import RepeatedHours, RepeatedMinute
 
+# As seconds, these numbers are the years 2001 to 2286. As milliseconds, they would all be in early 1970.
+EPOCH_SECONDS = range(10**9, 10**10)
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
 MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}

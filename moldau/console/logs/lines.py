@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 from moldau.connect.parsing.severity import PLAIN, severity_of_level, without_colours
+from moldau.connect.parsing.timestamps import EPOCH_SECONDS
 from moldau.console.records.display import DisplayRecord, json_text
 from moldau.console.records.field_paths import RecordPath, literal, literal_of
 
@@ -28,8 +29,6 @@ SOURCE_FIELDS = (
 TIME_MAX_MS = 253_402_300_799_999  # the end of the year 9999
 MESSAGE_SHOWN = 400  # the list shows this many characters of a message's first line
 SOURCE_SHOWN = 100
-# As seconds, these are the years 2001 to 2286. As milliseconds, they would be the first months of 1970.
-_SECONDS = range(10**9, 10**10)
 _ENVELOPE = frozenset(("schema", "payload"))
 
 
@@ -70,7 +69,7 @@ def time_of(record: DisplayRecord) -> int:
     time = fields.get("timestamp", fields.get("@timestamp"))
     if isinstance(time, str):
         time = iso_ms(time)
-    elif isinstance(time, int | float | Decimal) and _SECONDS.start <= time < _SECONDS.stop:
+    elif isinstance(time, int | float | Decimal) and EPOCH_SECONDS.start <= time < EPOCH_SECONDS.stop:
         time = round(time * 1000)
     if type(time) is int and 0 <= time <= TIME_MAX_MS:
         return time
