@@ -146,7 +146,7 @@ class RowFitter:
         return columns, misfits
 
     def _column(self, values: Sequence[Any], field: pa.Field) -> tuple[pa.Array, list[int]]:
-        """Return the same as `fitted_column`, but truncate times in nanoseconds, and count them."""
+        """Return the values as an array, and the indexes of unfit ones. Nanoseconds are truncated and counted."""
         column, unfit = fitted_column(values, field)
         if not unfit or not pa.types.is_temporal(field.type):
             return column, unfit

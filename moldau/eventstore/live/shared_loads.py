@@ -21,7 +21,7 @@ class SharedLoads:
         self._running: dict[tuple[int, str], asyncio.Future[VersionedState | None]] = {}
 
     async def load(self, decider: Decider[Any, Any], stream: str, version: int) -> VersionedState:
-        """Return a stream's state and version. It includes the event `version`, which is already stored."""
+        """Return a stream's state and version, after the stream is known to have reached `version`."""
         running = self._running.get((id(decider), stream))
         if running is None:
             return await self._load_for_all(decider, stream)

@@ -849,7 +849,7 @@ class RowWriter:
     def _converted(
         self, table: SqlTable, fields: Sequence[str], given: Iterable[Sequence[Any]], fitting: Collection[str] = ()
     ) -> dict[str, Sequence[Any]]:
-        """Do the work of `_columns` for the values of each field. Return the converted values by column."""
+        """Convert each field's values for its column, and return them by column. Other fields are left out."""
         columns: dict[str, Sequence[Any]] = {}
         zone = self._options.zone
         for field, values in zip(fields, given, strict=True):
