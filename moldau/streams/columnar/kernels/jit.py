@@ -13,6 +13,7 @@ from typing import Any, TypeVar, cast
 from llvmlite import ir  # type: ignore[import-untyped]
 from numba import njit, types
 from numba.core import cgutils, event
+from numba.cpython.unsafe.numbers import trailing_zeros
 from numba.extending import intrinsic
 
 from moldau.streams.columnar.kernel_loading import WORK_CLOCK
@@ -137,13 +138,26 @@ def _different_bytes(_typing: Any, data: Any, _at: Any, _other: Any) -> Any:
     return (types.int64(data, types.int64, types.int64), generate) if data.layout == "C" else None
 
 
+def _bytes_between(_typing: Any, data: Any, _at: Any, low: Any, high: Any) -> Any:
+    """Define the intrinsic that returns a bit mask of the next BLOCK bytes that lie between two inclusive constants."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        block = _block(context, builder, data, *arguments[:2])
+        above = builder.icmp_unsigned(">=", block, ir.Constant(_VECTOR, [low.literal_value] * BLOCK))
+        below = builder.icmp_unsigned("<=", block, ir.Constant(_VECTOR, [high.literal_value] * BLOCK))
+        return _bits(builder, builder.and_(above, below))
+
+    are_constant = isinstance(low, types.IntegerLiteral) and isinstance(high, types.IntegerLiteral)
+    return (types.int64(data, types.int64, low, high), generate) if are_constant and data.layout == "C" else None
+
+
 def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _count: Any) -> Any:
-    """Define the intrinsic for `target[to : to + count] = source[at : at + count]`."""
+    """Define the intrinsic for `target[to : to + count] = source[at : at + count]`. The ranges may overlap."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         origin = _address(context, builder, source, *arguments[:2])
         destination = _address(context, builder, target, *arguments[2:4])
-        cgutils.raw_memcpy(builder, destination, origin, arguments[4], 1)  # type: ignore[no-untyped-call]
+        cgutils.raw_memmove(builder, destination, origin, arguments[4], 1)  # type: ignore[no-untyped-call]
         return context.get_dummy_value()
 
     signature = types.void(source, types.int64, target, types.int64, types.int64)
@@ -188,10 +202,12 @@ def _stack_numbers(_typing: Any, count: Any) -> Any:
     return (pointer(count), generate) if isinstance(count, types.IntegerLiteral) else None
 
 
+lowest_bit: Any = trailing_zeros
 byte_at: Any = intrinsic(_byte_at)
 word_at: Any = intrinsic(_word_at)
 special_bytes: Any = intrinsic(_special_bytes)
 different_bytes: Any = intrinsic(_different_bytes)
+bytes_between: Any = intrinsic(_bytes_between)
 copy_bytes: Any = intrinsic(_copy_bytes)
 prefetch: Any = intrinsic(_prefetch)
 rarely: Any = intrinsic(_rarely)

@@ -10,7 +10,16 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.kernels.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.kernels.jit import (
+    BLOCK,
+    CACHE_LINE,
+    byte_at,
+    bytes_between,
+    copy_bytes,
+    prefetch,
+    scanner,
+    word_at,
+)
 
 _VIEW_BYTES = 16
 _INLINE_BYTES = 12
@@ -19,8 +28,10 @@ _AHEAD_BYTES = 1024
 _UINT32 = (1 << 32) - 1
 _MURMUR_SEED = 0x9747B28C
 _MURMUR_FACTOR = 0x5BD1E995
-_UUID = np.frombuffer(b"00000000-0000-0000-0000-000000000000", np.uint8)
-HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
+UUID_BYTES = 36
+_UUID_HYPHENS = 1 << 8 | 1 << 13 | 1 << 18 | 1 << 23
+_UUID_DIGITS = (1 << UUID_BYTES) - 1 ^ _UUID_HYPHENS
+_HYPHEN, _ZERO, _NINE, _A, _F = b"-09af"
 
 
 @scanner
@@ -38,7 +49,7 @@ def write_views(data: Any, begins: Any, sizes: Any, views: Any, view_bytes: Any)
 
 
 @scanner
-def _position(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
+def view_position(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
     """Return the position of a view's value, counted from the first view."""
     if sizes[index] > _INLINE_BYTES:
         return buffers[views[index, 2]] + views[index, 3]
@@ -50,11 +61,11 @@ def scatter_views(views: Any, view_bytes: Any, buffers: Any, sizes: Any, target:
     """Copy the value of each view to its place in `target`."""
     for index in range(len(sizes)):
         later = min(index + _AHEAD_VALUES, len(sizes) - 1)
-        position = _position(views, buffers, sizes, later)
+        position = view_position(views, buffers, sizes, later)
         for ahead in range(0, min(sizes[later], _AHEAD_BYTES), CACHE_LINE):
             prefetch(view_bytes, position + ahead)
         if sizes[index] > 0:
-            copy_bytes(view_bytes, _position(views, buffers, sizes, index), target, places[index], sizes[index])
+            copy_bytes(view_bytes, view_position(views, buffers, sizes, index), target, places[index], sizes[index])
 
 
 @scanner
@@ -103,7 +114,7 @@ def _mixed(hashed: Any, word: Any, multiplier: Any) -> Any:
 @scanner
 def _compared_span(views: Any, buffers: Any, sizes: Any, index: int) -> Any:
     """Return the position and the size of a value. A short value includes its padding, and null is empty."""
-    return _position(views, buffers, sizes, index), max(sizes[index], _INLINE_BYTES) if sizes[index] > 0 else 0
+    return view_position(views, buffers, sizes, index), max(sizes[index], _INLINE_BYTES) if sizes[index] > 0 else 0
 
 
 @scanner
@@ -121,7 +132,7 @@ def number_views(
 ) -> int:
     """Group the rows that have equal values and equal numbers in `earlier`. The rest is as in `number_rows`."""
     for row in range(len(sizes)):
-        prefetch(view_bytes, _position(views, buffers, sizes, min(row + _AHEAD_VALUES, len(sizes) - 1)))
+        prefetch(view_bytes, view_position(views, buffers, sizes, min(row + _AHEAD_VALUES, len(sizes) - 1)))
         begin, size = _compared_span(views, buffers, sizes, row)
         hashed = _mixed(np.uint64(earlier[row]) * multiplier, np.uint64(sizes[row]), multiplier)
         for at in range(0, size, 8):
@@ -134,7 +145,7 @@ def number_views(
             first = firsts[slots[slot] - 1]
             if earlier[first] == earlier[row] and sizes[first] == sizes[row]:
                 begin, size = _compared_span(views, buffers, sizes, row)
-                if are_equal(view_bytes, begin, view_bytes, _position(views, buffers, sizes, first), size):
+                if are_equal(view_bytes, begin, view_bytes, view_position(views, buffers, sizes, first), size):
                     break
             slot = slot + 1 & len(slots) - 1
         if not slots[slot]:
@@ -146,17 +157,23 @@ def number_views(
 
 
 @scanner
+def is_uuid(data: Any, at: int) -> bool:
+    """Return whether the `UUID_BYTES` at a position are a UUID with hyphens and in lower case."""
+    digits = 0
+    for shift in 0, UUID_BYTES - BLOCK:
+        digits |= (bytes_between(data, at + shift, _ZERO, _NINE) | bytes_between(data, at + shift, _A, _F)) << shift
+    return digits == _UUID_DIGITS and bytes_between(data, at, _HYPHEN, _HYPHEN) == _UUID_HYPHENS
+
+
+@scanner
 def are_uuids(views: Any, view_bytes: Any, buffers: Any, sizes: Any) -> bool:
     """Return whether each value is null, or a UUID with hyphens and in lower case."""
-    differences = 0
     for row in range(len(sizes)):
-        if sizes[row] == len(_UUID):
-            begin = _position(views, buffers, sizes, row)
-            for at in range(len(_UUID)):
-                differences |= HEX_TO_ZERO[byte_at(view_bytes, begin + at)] ^ _UUID[at]
-        elif sizes[row] >= 0:
+        if sizes[row] < 0:
+            continue
+        if sizes[row] != UUID_BYTES or not is_uuid(view_bytes, view_position(views, buffers, sizes, row)):
             return False
-    return differences == 0
+    return True
 
 
 @scanner

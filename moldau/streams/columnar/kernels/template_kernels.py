@@ -12,16 +12,33 @@ import numpy as np
 
 from moldau.serialization.changes.cell_rules import BOOL, DAY_US, DECIMAL, FLOAT, INSTANT, INT, NULL, TEXT, TIME, UUID
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
-from moldau.streams.columnar.kernels.jit import BLOCK, byte_at, copy_bytes, different_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.kernels.jit import (
+    BLOCK,
+    byte_at,
+    bytes_between,
+    copy_bytes,
+    different_bytes,
+    lowest_bit,
+    prefetch,
+    rarely,
+    scanner,
+    special_bytes,
+    word_at,
+)
 from moldau.streams.columnar.kernels.json_kernels import INTEGER, instant_at, number_at, plain_end, value_end
-from moldau.streams.columnar.kernels.span_kernels import HEX_TO_ZERO
+from moldau.streams.columnar.kernels.span_kernels import UUID_BYTES, is_uuid
 
-_QUOTE, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'"-.09=ntfZ'
+_QUOTE, _COMMA, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'",-.09=ntfZ'
 _DIGITS_MAX, _AHEAD_BYTES = 18, 4096
 _POWERS = 10 ** np.arange(_DIGITS_MAX + 1)
 _BASE64 = np.array([f"{ascii_uppercase}{ascii_lowercase}{digits}+/".find(chr(octet)) for octet in range(256)])
-_UUID = np.frombuffer(b'"00000000-0000-0000-0000-000000000000"', np.uint8)
-_TIME_MARKS, _TIME_WIDTHS = tuple(b'"--T::.'), (4, 2, 2, 2, 2, 2, 6)
+_FACTORS_MAX = ((1 << 63) - 1) // _POWERS  # the largest number that each power can multiply without an overflow
+_TEN = np.int64(10)  # Numba would compile a function again for each plain constant that it gets.
+_HUNDRED = np.int64(100)
+_PAIRS = np.frombuffer(b"".join(b"%02d" % number for number in range(100)), np.uint8)
+_TIME = np.frombuffer(b'"0000-00-00T00:00:00.000000', np.uint8)
+_DATE_END = _TIME.tobytes().index(b"T")
+_SECONDS_END = _TIME.tobytes().index(b".")
 # The first eight bytes of each text that stands for an omitted value.
 _OMITTED = tuple(int.from_bytes(text.encode()[:8], "little") for text in Placeholder(PLACEHOLDER).forms[str])
 
@@ -36,6 +53,22 @@ def _are_equal(data: Any, at: int, other: int, size: int) -> bool:
     while size > 0 and byte_at(data, at + size - 1) == byte_at(data, other + size - 1):
         size -= 1
     return size <= 0
+
+
+@scanner
+def _cell_end(data: Any, at: int) -> Any:
+    """Return the position after the JSON value at `at`, or -1. Short strings and integers need only one block."""
+    if at + BLOCK + 1 < len(data):
+        first = byte_at(data, at)
+        if first == _QUOTE:
+            end = at + 1 + lowest_bit(np.int64(special_bytes(data, at + 1)) | 1 << BLOCK)
+            if byte_at(data, end) == _QUOTE:
+                return end + 1
+        elif _ZERO < first <= _NINE:
+            size = lowest_bit(~bytes_between(data, at, _ZERO, _NINE))
+            if byte_at(data, at + size) == _COMMA and size <= _DIGITS_MAX + (first < _NINE):
+                return at + size
+    return value_end(data, at)
 
 
 @scanner
@@ -55,7 +88,7 @@ def split(data: Any, begins: Any, sizes: Any, text_begins: Any, text_sizes: Any,
             if index == len(text_sizes) - 1:
                 matches[record] = at + size == end
             else:
-                at = value_end(data, at + size)
+                at = _cell_end(data, at + size)
 
 
 @scanner
@@ -94,45 +127,74 @@ def _base64(data: Any, at: int, end: int, scale: int) -> Any:
 
 
 @scanner
-def _put(out: Any, to: int, mark: int, number: int, width: int) -> int:
-    """Write the byte `mark`, and then the last `width` digits of a number."""
-    out[to], rest = mark, np.uint64(number)
-    for index in range(width):
-        out[np.uint64(to + width - index)], rest = np.uint64(_ZERO) + rest % np.uint64(10), rest // np.uint64(10)
-    return to + width + 1
+def _put_bytes(data: Any, at: int, size: int, out: Any, to: int) -> int:
+    """Write `size` bytes of `data`. This may overwrite the bytes after them, because a whole block needs no call."""
+    if size <= BLOCK and at + BLOCK <= len(data) and to + BLOCK <= len(out):
+        copy_bytes(data, at, out, to, BLOCK)
+    else:
+        copy_bytes(data, at, out, to, size)
+    return to + size
+
+
+@scanner
+def _divided(number: Any, divisor: Any) -> Any:
+    """Return the quotient and the remainder of a number that is not negative, without the corrections for signs."""
+    quotient = np.int64(np.uint64(number) // np.uint64(divisor))
+    return quotient, number - quotient * divisor
 
 
 @scanner
 def _put_decimal(out: Any, to: int, number: int, scale: int, wanted: int, high: int) -> int:
     """Write a decimal as a string with the scale `wanted`. Give up if its unscaled value would exceed `high`."""
-    if not 0 <= scale <= wanted <= _DIGITS_MAX or abs(number) > high // _POWERS[wanted - scale]:
+    if not 0 <= scale <= wanted <= _DIGITS_MAX or abs(number) > _FACTORS_MAX[wanted - scale]:
         return -1
-    unscaled, width = abs(number) * _POWERS[wanted - scale], wanted + 1
+    unscaled = abs(number) * _POWERS[wanted - scale]
+    if unscaled > high:
+        return -1
     if wanted > 6 and unscaled < _POWERS[wanted - 6]:  # Python writes such a small decimal with an exponent.
         return -1
+    width = wanted + 1
     while width <= _DIGITS_MAX and unscaled >= _POWERS[width]:
         width += 1
-    out[to] = _QUOTE
-    to = _put(out, to + (number < 0), _MINUS if number < 0 else _QUOTE, unscaled // _POWERS[wanted], width - wanted)
-    to = _put(out, to, np.int64(_POINT), unscaled, wanted) - (wanted == 0)  # type: ignore[arg-type]
-    out[to] = _QUOTE
-    return to + 1
+    end = to + 1 + (number < 0) + width + (wanted > 0)
+    # The digits overwrite the sign and the point if the number has none.
+    out[to + 1] = _MINUS
+    out[end - wanted - 1] = _POINT
+    for index in range(width):
+        unscaled, digit = _divided(unscaled, _TEN)
+        out[np.uint64(end - 1 - index - (0 < wanted <= index))] = _ZERO + digit
+    out[to] = out[end] = _QUOTE
+    return end + 1
 
 
 @scanner
 def _put_time(out: Any, to: int, micros: int, is_date: bool) -> int:
     """Write microseconds since 1970 as a string with a date, or with a timestamp in UTC."""
-    # Count quarter days from March of the year 0, so that a leap day is the last day of its year and century.
-    quarters, clock = 4 * (micros // DAY_US + 719_468) + 3, micros % DAY_US // 10**6
-    of_century = quarters % 146_097 | 3
-    fifths = 5 * (of_century % 1461 // 4) + 2  # From March on, every five months have 153 days.
-    year, month = quarters // 146_097 * 100 + of_century // 1461, fifths // 153 + 2
-    day, fraction = fifths % 153 // 5 + 1, micros % 10**6
-    parts = year + month // 12, month % 12 + 1, day, clock // 3600, clock // 60 % 60, clock % 60, fraction
-    for index in range(3 if is_date else 7 if fraction else 6):
-        to = _put(out, to, _TIME_MARKS[index], parts[index], _TIME_WIDTHS[index])
-    out[to], out[to + 1 - is_date] = _Z, _QUOTE
-    return to + 2 - is_date
+    # Count from March of the year 0, so that a leap day is the last day of its year and century.
+    days, clock = _divided(micros + 719_468 * DAY_US, np.int64(DAY_US))
+    century, quarters = _divided(4 * days + 3, np.int64(146_097))
+    year, quarters = _divided(quarters | 3, np.int64(1461))
+    month, fifths = _divided(5 * (quarters >> 2) + 2, np.int64(153))  # From March on, five months have 153 days.
+    carry, month = _divided(month + 2, np.int64(12))
+    century, year = _divided(100 * century + year + carry, _HUNDRED)
+    copy_bytes(_TIME, 0, out, to, len(_TIME))
+    copy_bytes(_PAIRS, 2 * century, out, to + 1, 2)
+    copy_bytes(_PAIRS, 2 * year, out, to + 3, 2)
+    copy_bytes(_PAIRS, 2 * (month + 1), out, to + 6, 2)
+    copy_bytes(_PAIRS, 2 * (fifths // 5 + 1), out, to + 9, 2)
+    if is_date:
+        out[to + _DATE_END] = _QUOTE
+        return to + _DATE_END + 1
+    seconds, fraction = _divided(clock, np.int64(10**6))
+    end = to + (len(_TIME) if fraction else _SECONDS_END)
+    for index in range(3):
+        seconds, pair = _divided(seconds, np.int64(60))
+        copy_bytes(_PAIRS, 2 * pair, out, to + _SECONDS_END - 2 - 3 * index, 2)
+        fraction, pair = _divided(fraction, _HUNDRED)
+        copy_bytes(_PAIRS, 2 * pair, out, to + len(_TIME) - 2 - 2 * index, 2)
+    out[end] = _Z
+    out[end + 1] = _QUOTE
+    return end + 2
 
 
 @scanner
@@ -166,12 +228,9 @@ def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int
     elif accepts & TEXT:
         is_omitted = end - at > 8 and np.int64(word_at(data, at + 1)) in _OMITTED
         kind = TEXT if plain_end(data, at + 1) == end - 1 and not is_omitted else 0
-    elif end - at == len(_UUID):
+    elif end - at == UUID_BYTES + 2 and is_uuid(data, at + 1):
         kind = UUID
-        for index in range(len(_UUID)):
-            kind = kind if HEX_TO_ZERO[byte_at(data, at + index)] == _UUID[index] else 0
-    copy_bytes(data, at, out, to, end - at)
-    return to + end - at if accepts & kind else -1
+    return _put_bytes(data, at, end - at, out, to) if accepts & kind else -1
 
 
 @scanner
@@ -183,17 +242,24 @@ def write(data: Any, bounds: Any, steps: Any, texts: Any, out: Any, ends: Any, g
     """
     count = to = ends[0]
     for record in range(len(bounds)):
-        text = 0
+        text: Any = np.int64(0)
+        later = np.uint64(min(record + 4, len(bounds) - 1))
         for index in range(len(steps)):
             step = steps[index]
-            copy_bytes(texts, text, out, to, step.text_size)
-            text, to = text + step.text_size, to + step.text_size
-            if step.cell >= 0:
-                prefetch(data, bounds[min(record + 4, len(bounds) - 1), step.cell + 1])
-                end = _put_cell(
-                    data, bounds[record, step.cell] + step.skip, bounds[record, step.cell + 1], step, out, to
-                )
-                gaps[count, 0], gaps[count, 1], gaps[count, 2] = record, index, to
-                count, to = count + (end < 0), max(to, end)
+            skip = step.skip
+            to = _put_bytes(texts, text, step.text_size, out, to)
+            text += step.text_size
+            cell = step.cell
+            if cell < 0:
+                continue
+            prefetch(data, bounds[later, cell + 1])
+            end = _put_cell(data, bounds[record, cell] + skip, bounds[record, cell + 1], step, out, to)
+            if rarely(end < 0):
+                gaps[count, 0] = record
+                gaps[count, 1] = index
+                gaps[count, 2] = to
+                count += 1
+            else:
+                to = end
         ends[record + 1] = to
     return count  # type: ignore[no-any-return]
