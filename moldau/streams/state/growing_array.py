@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import mmap
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -38,12 +38,17 @@ def resized(array: npt.NDArray[Any], length: int) -> npt.NDArray[Any]:
 
 
 def _moved(array: npt.NDArray[Any], capacity: int) -> mmap.mmap:
-    """Move an array to a new mapping. Free the old memory on the way, so that the array never exists twice."""
+    """Move an array to a larger mapping. Free the old memory on the way, so that the array never exists twice."""
+    old: Any = array.base
+    if old is not None and len(old) > _SMALL_MAPPING:
+        # Linux moves the pages without copying them. Python raises SystemError where `mremap` is missing.
+        with suppress(SystemError, OSError, BufferError):
+            old.resize(capacity)
+            return cast(mmap.mmap, old)
     mapping = mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE)
     if advice := getattr(mmap, "MADV_HUGEPAGE" if capacity > _SMALL_MAPPING else "MADV_NOHUGEPAGE", None):
         with suppress(OSError):  # The kernel may lack huge pages.
             mapping.madvise(advice)
-    old: Any = array.base
     for start in range(0, array.nbytes, _HUGE_PAGE):
         mapping.write(array.view(np.uint8)[start : start + _HUGE_PAGE].data)
         if old is not None:

@@ -265,8 +265,6 @@ class PackedEntries:
         runs = self._spans(edges[::2], edges[1::2] - edges[::2])
         bounds = self.bounds[2 * start : 2 * (start + len(is_kept)) + 1]
         sizes = np.diff(bounds).reshape(-1, 2).take(kept, axis=0)
-        if (runs.begins[:1] < self.size + runs.sizes.max(initial=0)).any():  # A run could overlap its new place.
-            runs = zipped(runs)
         data = self.data[self.size : self.size + runs.sizes.sum()]
         zipped(runs, target=data)
         count = self.count + len(kept)

@@ -152,3 +152,11 @@ def test_queued_rows_fit_a_lowered_message_size(monkeypatch):
     driver.run()
     sizes = [len(record.value) for record in driver.read("app-equal-changelog")]
     assert max(sizes) < 8000 < sum(sizes)
+
+
+@pytest.mark.slow  # it compiles kernels
+def test_rows_that_were_stored_in_a_batch_are_found_singly_in_their_split_pages():
+    index = RowIndex(KeyedStore(packed=True), b"A")
+    rows = [random.Random(size).randbytes(size) for size in range(300)]
+    index.apply(Changes(binary([b"key"] * len(rows)), binary(rows), np.ones(len(rows), np.int64)))
+    assert index.has_all([(b"key", row) for row in rows])

@@ -7,6 +7,7 @@ import pytest
 
 from moldau.streams.columnar.binary import as_spans
 from moldau.streams.state import packed_entries
+from moldau.streams.state.growing_array import resized
 from moldau.streams.state.packed_entries import PackedEntries
 from tests.support.scale import seed_range
 
@@ -48,3 +49,12 @@ def test_an_entry_takes_few_bytes_besides_its_data():
     table = PackedEntries()
     table.append_many(keys, keys)
     assert table.memory_bytes - table.size < 19 * table.count
+
+
+def test_an_array_keeps_its_items_as_it_outgrows_its_mappings():
+    array = np.zeros(0, np.int64)
+    for length in 1 << 10, 1 << 16, 1 << 19, (1 << 21) + 1:
+        filled = len(array)
+        array = resized(array, length)
+        array[filled:] = np.arange(filled, length)
+    assert np.array_equal(array, np.arange(length))

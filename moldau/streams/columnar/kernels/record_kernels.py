@@ -117,7 +117,7 @@ def may_have_header(data: Any, begins: Any, sizes: Any, name: Any) -> bool:
 
 @scanner
 def scatter(data: Any, begins: Any, sizes: Any, target: Any, places: Any) -> None:
-    """Copy slices of `data` to the given places in `target`."""
+    """Copy slices of `data` to the given places in `target`, in order. A slice may overlap its place."""
     for piece in range(len(begins)):
         if sizes[piece] > 0:
             copy_bytes(data, begins[piece], target, places[piece], sizes[piece])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from zlib import crc32
 
 import numpy as np
 from llvmlite import ir  # type: ignore[import-untyped]
@@ -15,8 +16,14 @@ from moldau.streams.columnar.kernels.span_kernels import are_equal
 _LOW = (1 << 31) - 1
 _USED = -1 << 31
 _GROUP_KEYS = 64  # The cache misses of this many lookups overlap.
+_AHEAD_ROWS = 8
 _LENGTH_BYTES = 4
 _HEAD_BYTES = 12
+_CRC_BITS = (1 << 32) - 1
+# What each byte adds to a checksum, by the number of bytes that follow it.
+_CRC_TABLES = np.array(
+    [[crc32(bytes([octet]) + bytes(later), _CRC_BITS) ^ _CRC_BITS for octet in range(256)] for later in range(8)]
+)
 
 
 def _call_hash(_typing: Any, _function: Any, _address: Any, _size: Any) -> Any:
@@ -96,6 +103,24 @@ def place_slots(slots: Any, hashes: Any, added: Any) -> None:
 
 
 @scanner
+def checksums(data: Any, begins: Any, sizes: Any, result: Any) -> None:
+    """Compute the CRC-32 of each value, as zlib does."""
+    for index in range(len(sizes)):
+        at = begins[index]
+        end = at + sizes[index]
+        code = _CRC_BITS
+        while at + 8 <= end:
+            word = np.int64(word_at(data, at)) ^ code
+            code = 0
+            for place in range(8):
+                code ^= _CRC_TABLES[7 - place, word >> 8 * place & 0xFF]
+            at += 8
+        for rest in range(at, end):
+            code = code >> 8 ^ _CRC_TABLES[0, (code ^ byte_at(data, rest)) & 0xFF]
+        result[index] = code ^ _CRC_BITS
+
+
+@scanner
 def _put_head(target: Any, to: int, size: int, count: int) -> None:
     for at in range(4):
         target[np.uint64(to + at)] = size >> 8 * at
@@ -133,12 +158,17 @@ def _write_page(data: Any, rows: Any, items: Any, old_length: int, length: int, 
     for at in range(_LENGTH_BYTES):
         target[to + at] = kept >> 8 * (_LENGTH_BYTES - 1 - at)
     to += _LENGTH_BYTES + kept * _HEAD_BYTES
-    for item in range(length):
+    run = 0  # the size of the adjacent old rows that are not copied yet
+    for item in range(old_length):
         if items[item, 2]:
-            if item < old_length:
-                copy_bytes(data, items[item, 0], target, to, items[item, 1])
-            else:
-                copy_bytes(rows, items[item, 0], target, to, items[item, 1])
+            run += items[item, 1]
+            if item + 1 == old_length or not items[item + 1, 2]:
+                copy_bytes(data, items[item, 0] + items[item, 1] - run, target, to, run)
+                to += run
+                run = 0
+    for item in range(old_length, length):
+        if items[item, 2]:
+            copy_bytes(rows, items[item, 0], target, to, items[item, 1])
             to += items[item, 1]
     return to, kept
 
@@ -160,6 +190,8 @@ def edit_pages(pages: Any, rows: Any, edits: Any, most: int, items: Any, results
         old_length = length = _read_page(data, page_begins[page], page_sizes[page], items)
         is_changed = False
         for at in range(start, ends[page]):
+            # The rows are visited in the order of their pages, so each would be a cache miss.
+            prefetch(row_data, row_begins[order[min(at + _AHEAD_ROWS, len(order) - 1)]])
             row = order[at]
             begin = row_begins[row]
             size = row_sizes[row]
