@@ -9,6 +9,7 @@ from unittest.mock import patch
 # For each threshold, the modules of `moldau.streams` that define or import it.
 _THRESHOLDS = {
     "ROWS_MIN": ("columnar.batch", "columnar.columns", "columnar.encoded_rows", "engine.sources.change_events"),
+    "FIELDS_PER_CUT": ("columnar.stored_fields",),
     "_ROWS_MIN": ("columnar.json_encoder",),
     "_KEYS_MIN": ("columnar.keys",),
     "SPANS_MIN": ("columnar.binary", "columnar.records"),

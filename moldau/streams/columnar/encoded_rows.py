@@ -13,18 +13,18 @@ from operator import add
 from typing import Any
 
 import polars as pl
+from msgspec import NODEFAULT
 from msgspec.structs import astuple
 
 from moldau.streams.columnar.batch import LazyValues, deferred_values, numbered_batch
-from moldau.streams.columnar.binary import lines_of
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
 from moldau.streams.columnar.json_encoder import json_column
-from moldau.streams.columnar.projections.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.records import load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.values.field_annotations import without_none
-from moldau.streams.dsl.values.schema import ValueType, struct_type
+from moldau.streams.columnar.stored_fields import FieldParsers, StoredFields
+from moldau.streams.columnar.struct_mirror import defaulted_names
+from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.errors import StateMismatch
 
 Rows = pl.Series | tuple[bytes | None, ...]  # A few rows are not worth a column.
@@ -53,18 +53,19 @@ class EncodedRows:
         """Return the values of the rows without decoding them yet."""
         if isinstance(rows, tuple):
             return deferred_values(partial(self.decode, rows), len(rows))
-        if len(rows) < ROWS_MIN or (projection := self._projection) is None:
+        if len(rows) < ROWS_MIN or self._parsers is None:
             return deferred_values(lambda: self.decode(rows.to_list()), len(rows))
-        kinds, parsed = self._value.schema, cache(lambda: _parsed(projection, rows))
+        kinds = self._value.schema
+        column = cache(StoredFields(self._parsers, rows).column)
 
         def cells(name: str) -> pl.Series | None:
-            column = parsed() if cell_class(kinds[name]) else None
-            return None if column is None else canonical_cells(column(name), kinds[name], self._hints[name])
+            parsed = column(name) if cell_class(kinds[name]) else None
+            return None if parsed is None else canonical_cells(parsed, kinds[name], self._hints[name])
 
         def json(at: Any) -> pl.Series | None:
-            # Pass the stored JSON on only if the compiled parser accepts it, which proves that no field is missing. A
-            # later step might fill a missing field with a different default.
-            is_safe = all(map(cell_class, kinds.values())) and parsed() is not None
+            # Pass the stored JSON on only if no row lacks a field with a default. A later step might fill that field
+            # with a different value.
+            is_safe = all(map(cell_class, kinds.values())) and all(column(name) is not None for name in self._defaulted)
             return take_columns([rows], at)[0] if is_safe else None
 
         return deferred_values(lambda: self.decode(rows.to_list()), len(rows), cells, json)
@@ -78,26 +79,17 @@ class EncodedRows:
         return self._serde.encode_column(batch.rows) if column is None else column
 
     @cached_property
-    def _projection(self) -> JsonProjection | None:
-        """The compiled parser that reads scalar fields as columns, or None if the rows must be decoded as objects."""
-        value = self._value
-        if not value.is_json_object or len(value.schema) > MAX_FIELDS or not (kernels := load_kernels("json_kernels")):
-            return None
-        classes: dict[str, Any] = {name: cell_class(kind) or Any for name, kind in value.schema.items()}
-        classes |= {name: classes[name] | None for name, hint in self._hints.items() if without_none(hint) != hint}
-        flat = struct_type("Cells", [field._replace(type=classes[field.name]) for field in value.fields])
-        return JsonProjection(flat, [name for name, kind in value.schema.items() if cell_class(kind)], kernels)
+    def _defaulted(self) -> list[str]:
+        """The fields that have a default or a default factory."""
+        optional = defaulted_names(self._value.type)
+        fields = self._value.fields
+        return [field.name for field in fields if field.encode_name in optional or field.default is not NODEFAULT]
 
-
-def _parsed(projection: JsonProjection, rows: pl.Series) -> Callable[[str], pl.Series] | None:
-    """Parse rows, and return a function that builds a field's column. Return None if the parser rejects a row."""
-    lines = lines_of(rows.drop_nulls() if rows.null_count() else rows)
-    column = projection.parse(lines) if len(lines.sizes) else None
-    if column is None or not rows.null_count():
-        return column
-    is_present = rows.is_not_null()
-    indexes = (is_present.cum_sum() - 1).set(~is_present, None)
-    return lambda name: column(name).gather(indexes)
+    @cached_property
+    def _parsers(self) -> FieldParsers | None:
+        """The compiled parsers that read scalar fields as columns, or None if the rows must be decoded as objects."""
+        kernels = load_kernels("json_kernels") if self._value.is_json_object else None
+        return None if kernels is None else FieldParsers(self._value, kernels)
 
 
 def joined_values(

@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
@@ -130,8 +130,8 @@ def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
 @pytest.mark.parametrize(("name", "cell"), [(name, cell) for name, cells in UNUSUAL.items() for cell in cells])
 def test_an_unusual_cell_has_the_outcome_of_its_object(name: str, cell: Any) -> None:
     values = EncodedRows("orders", ORDER).lazy(binary(orders(random.Random(0), **{name: cell})))
-    (field,) = (field.name for field in ORDER.fields if field.encode_name == name)
-    assert outcome(batch_of(ORDER, values), field) == expected(ORDER, values, field)
+    (attribute,) = (declared.name for declared in ORDER.fields if declared.encode_name == name)
+    assert outcome(batch_of(ORDER, values), attribute) == expected(ORDER, values, attribute)
     texts = json_column(batch_of(ORDER, values))
     assert texts is None or texts.to_list() == encoded(batch_of(ORDER, values))
 
@@ -153,7 +153,15 @@ class Defaulted:
     n: int = 2
 
 
-@pytest.mark.parametrize(("kind", "row"), [(Doubled, b'{"n":1}'), (Aliased, b'{"n":1,"m":2}'), (Defaulted, b'{"m":1}')])
+@dataclass
+class WithFactory:
+    n: int = field(default_factory=lambda: 2)
+
+
+@pytest.mark.parametrize(
+    ("kind", "row"),
+    [(WithFactory, b'{"m":1}'), (Doubled, b'{"n":1}'), (Aliased, b'{"n":1,"m":2}'), (Defaulted, b'{"m":1}')],
+)
 def test_hooks_aliases_and_defaults_apply(kind: type, row: bytes) -> None:
     value = value_type(kind)
     batch = batch_of(value, EncodedRows("rows", value, is_external=True).lazy(binary([row] * (ROWS_MIN + 1))))
@@ -179,7 +187,7 @@ def test_a_stored_row_of_another_type_is_not_a_failed_record() -> None:
     batch = batch_of(ORDER, EncodedRows("orders", ORDER).lazy(binary(orders(random.Random(0), items="many"))))
     rejections = DroppedRecords(mock.Mock(dropped=Counter()), ROWS_MIN + 1, mock.Mock())
     with pytest.raises(StateMismatch, match=r"'orders'.*a stored value has another type"):
-        list(rejections.attempt(batch, lambda piece: piece.with_fields(["price"])))
+        list(rejections.attempt(batch, lambda piece: piece.with_fields(["price", "items"])))
 
 
 def test_a_row_with_only_nulls_stays_an_object() -> None:
