@@ -52,8 +52,8 @@ from moldau.streams.state.snapshot_manager import Stateful
 Partition = tuple[str, int]
 
 _COMMIT_BYTES = 16 << 20
-# Tables and their joins hold several copies of a commit's rows. More rows per partition would not make them faster.
-_TABLE_PARTITION_ROWS = 20_000
+# Tables and their joins hold several copies of a commit's rows. With fewer rows, a join rewrites its pages more often.
+_TABLE_PARTITION_ROWS = 40_000
 _TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this many pending rows
 _TIMER_INTERVAL_MS = 500  # While other stages have input, a stage without input checks its timers this often.
 

@@ -33,7 +33,7 @@ TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when m
 _PIECE_BYTES = 24 << 20  # after decompression
 # Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
 # slow.
-_TABLE_PIECE_BYTES = 8 << 20
+_TABLE_PIECE_BYTES = 16 << 20
 _GUESSED_BYTES = 1024  # the size of a topic's records until some have been decoded
 # A piece that runs user functions should take about this long. That is several times the duration of a commit.
 _PIECE_S = 0.3
