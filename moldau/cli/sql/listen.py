@@ -23,6 +23,10 @@ if TYPE_CHECKING:
     from moldau.client.config import Connection
 
 _COUNT = click.IntRange(1)
+_DIALECT_ADVICE = (
+    "note: queries use DuckDB's dialect, so some results differ from PostgreSQL's. For PostgreSQL's tools, add "
+    '`dialect = "postgres"` to [sql], or --dialect postgres. The value "duckdb" hides this note.'
+)
 _PORT_LIMITS = {
     "connections_max": ("--max-connections", "The most connections in all."),
     "user_connections_max": ("--max-user-connections", "The most connections of one user or tenant."),
@@ -44,6 +48,11 @@ def listen_options(command: F) -> F:
         click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
         click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
         file_option("--masking", help="A TOML file that lists record fields to hide."),
+        click.option(
+            "--dialect",
+            type=click.Choice(("postgres", "duckdb")),
+            help="With postgres, a query returns PostgreSQL's result or an error. The default is duckdb.",
+        ),
         click.option(
             "--postgres-defaults", is_flag=True, help="Truncate integer division, even of sums. Sort NULL as highest."
         ),
@@ -104,6 +113,10 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
             raise CliError(f"cannot listen on {host}:{port}: {error.strerror}; choose another address") from None
         limits = PortLimits(**{field: flags[field] for field in _PORT_LIMITS})
         defaults = POSTGRES_DEFAULTS if flags["postgres_defaults"] else DEFAULTS
+        if flags["dialect"]:
+            defaults = defaults | {"moldau.dialect": flags["dialect"]}
+        else:
+            message(_DIALECT_ADVICE)
         server = PostgresServer(listener, backend, tls, limits, defaults)
         with listener, signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)):
             message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")

@@ -17,6 +17,7 @@ _CHANGEABLE = {
     # Moldau's own SQL needs NULL last in ascending order, so DuckDB's other orders are not offered.
     "default_null_order": ("nulls_last", "nulls_last|postgres|nulls_last_on_asc_first_on_desc"),
     "integer_division": ("off", "on|off|true|false|1|0"),
+    "moldau.dialect": ("duckdb", "duckdb|postgres"),
     "search_path": ("public", ".{0,1000}"),
     "statement_timeout": ("0", _DURATION),
     "timezone": ("UTC", ".+"),
@@ -63,6 +64,8 @@ def checked_value(name: str, value: str) -> str:
         return default
     if name == "integer_division":
         return "on" if value.lower() in ("on", "true", "1") else "off"
+    if name == "moldau.dialect":
+        return value.lower()
     return _time_zone(value) if name == "timezone" else value
 
 
