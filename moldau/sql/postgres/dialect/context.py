@@ -1,0 +1,147 @@
+"""Applies the table's rules and casts to translated expressions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from moldau.sql.postgres.dialect.errors import mismatch, unsupported
+from moldau.sql.postgres.dialect.model import (
+    INTEGERS,
+    NUMERIC,
+    STRINGS,
+    TEXT,
+    UNKNOWN,
+    Type,
+    Value,
+    named_type,
+    numeric,
+    typed,
+)
+from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
+from moldau.sql.postgres.dialect.table import CASTS, RULES, Call, Rule
+
+
+class Context:
+    """The state of one query's translation that rules can use.
+
+    Attributes:
+        zone: The session's time zone.
+        parameter_types: The types that parameters without a declared type got from their places, by number.
+    """
+
+    def __init__(self, zone: str) -> None:
+        self.zone = zone
+        self.parameter_types: dict[int, Type] = {}
+        self._variable_count = 0
+
+    def variable(self) -> str:
+        """Return a name that the translated query does not use yet."""
+        self._variable_count += 1
+        return f"pg_{self._variable_count}"
+
+    def call(self, name: str, *arguments: Value) -> Value:
+        """Translate a call of one of PostgreSQL's functions or operators."""
+        return self.apply(Call(name, arguments, self))[0]
+
+    def apply(self, call: Call) -> tuple[Value, Rule]:
+        """Translate a call, and also return its rule. The value of a set-returning function is a list."""
+        rule = choose(call.name, [argument.type for argument in call.arguments])
+        if rule is None:
+            raise mismatch(_no_match(call))
+        element = self._element_type(call, rule)
+        polymorphic = {"anyelement": element, "anyarray": element.array(), "record": Type("native", "STRUCT")}
+        arguments = []
+        for argument, parameter in zip(call.arguments, rule.parameters, strict=True):
+            if parameter in ("any", "anynonarray"):
+                arguments.append(argument)
+            else:
+                arguments.append(self.cast(argument, polymorphic.get(parameter) or named_type(parameter)))
+        result = (rule.rewrite or unchanged)(replace(call, arguments=tuple(arguments)))
+        if isinstance(result, Value):
+            return result, rule
+        name = rule.result.removeprefix("setof ")
+        kind = polymorphic.get(name) or named_type(name)
+        if kind == NUMERIC:
+            kind = arguments[0].type
+        if name != rule.result:
+            kind = kind.array()
+        if kind.name in ("native", "bool"):
+            return Value(f"({result})", kind), rule
+        return typed(result, kind), rule
+
+    def cast(self, value: Value, target: Type) -> Value:
+        """Translate a cast. With the target NUMERIC, the value keeps its decimal places."""
+        source = value.type
+        if source == target or (source.name == target.name and NUMERIC in (target, target.element)):
+            return value
+        if value.is_null or value.parameter:
+            return self._null(value, target)
+        if target in STRINGS and (source in STRINGS or source == UNKNOWN):
+            return replace(value, type=target)
+        convert = CASTS.get((_cast_name(source), _cast_name(target)))
+        if convert is None and "native" not in (source.name, target.name):
+            raise unsupported(f"a cast from {source.name} to {target.name}")
+        result = convert(self, value, target) if convert else value.sql
+        if isinstance(result, str):
+            result = typed(result, target)
+        if result.literal is None and (source == UNKNOWN or (source in INTEGERS and target in INTEGERS)):
+            result = replace(result, literal=value.literal)
+        return replace(result, type=target) if target in STRINGS else result
+
+    def unify(self, values: Sequence[Value]) -> list[Value]:
+        """Convert values to their common type, as for the branches of CASE."""
+        kind = self.common_type(values)
+        return [self.cast(value, kind) for value in values]
+
+    def common_type(self, values: Sequence[Value]) -> Type:
+        """Return the common type of values. A numeric also has room for the digits of string literals."""
+        types = [value.type for value in values]
+        kind = common_type(types)
+        if kind.name in ("numeric", "numeric[]"):
+            literals = [value for value in values if value.type == UNKNOWN and value.literal is not None]
+            kind = common_type(types + [self.cast(value, named_type(kind.name)).type for value in literals])
+        return kind
+
+    def _null(self, value: Value, target: Type) -> Value:
+        """Give a type to NULL, or to a parameter whose value is not known yet."""
+        if value.parameter:
+            self.parameter_types.setdefault(value.parameter, target)
+        if NUMERIC in (target, target.element):
+            target = numeric(1, 0).array() if target.element else numeric(1, 0)
+        return replace(value, sql=f"CAST(NULL AS {target.duckdb})", type=target)
+
+    def _element_type(self, call: Call, rule: Rule) -> Type:
+        """Return the type that `anyelement` means in a call."""
+        pairs = list(zip(call.arguments, rule.parameters, strict=True))
+        elements = [argument for argument, parameter in pairs if parameter == "anyelement"]
+        arrays = [argument for argument, parameter in pairs if parameter == "anyarray"]
+        elements += [Value("", array.type.element) for array in arrays if array.type.element]
+        kind = self.common_type(elements)
+        if arrays and kind.name == "numeric":
+            return self.common_type([Value("", kind.array()), *arrays]).element or kind
+        return kind
+
+
+def unchanged(call: Call) -> str:
+    """Return a call of DuckDB's function or operator with the same name."""
+    if not is_operator(call.name):
+        return call.aggregate(f'"{call.name}"', *call.arguments)
+    if len(call.arguments) == 1:
+        return f"{call.name} {call.arguments[0]}"
+    return f"{call.arguments[0]} {call.name} {call.arguments[1]}"
+
+
+def _cast_name(kind: Type) -> str:
+    if kind.element:
+        return "anyarray"
+    return TEXT.name if kind in STRINGS or kind == UNKNOWN else kind.name
+
+
+def _no_match(call: Call) -> str:
+    types = ", ".join(argument.type.name for argument in call.arguments)
+    message = f"No function or operator {call.name}({types}) is supported in the postgres dialect"
+    if is_operator(call.name) or call.name not in RULES:
+        return f"{message}; check the types, and add a cast"
+    signatures = " or ".join(f"({', '.join(rule.parameters)})" for rule in RULES[call.name])
+    return f"{message}; cast the arguments to {signatures}"
