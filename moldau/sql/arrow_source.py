@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import threading
 import traceback
-from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 
 import duckdb
 import pyarrow as pa
@@ -130,6 +130,21 @@ def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable
         _despite_interrupts(lambda: engine.execute(f"DROP VIEW IF EXISTS temp.main.{quoted(name)}"))
         _despite_interrupts(lambda: engine.unregister(scan_name))
         source.close()
+
+
+@contextmanager
+def registered_schema(
+    engine: duckdb.DuckDBPyConnection, schema: str, tables: Mapping[str, ScannedTable]
+) -> Iterator[None]:
+    """Make a schema with these tables visible to DuckDB within the block. The schema must not exist yet."""
+    with ExitStack() as stack:
+        stack.callback(_despite_interrupts, lambda: engine.execute(f"DROP SCHEMA IF EXISTS {quoted(schema)} CASCADE"))
+        engine.execute(f"CREATE SCHEMA {quoted(schema)}")
+        for name, table in tables.items():
+            view = f"{name} in {schema}"
+            stack.enter_context(registered(engine, view, table))
+            engine.execute(f"CREATE VIEW {quoted(schema)}.{quoted(name)} AS FROM temp.main.{quoted(view)}")
+        yield
 
 
 def _despite_interrupts(call: Callable[[], object]) -> None:

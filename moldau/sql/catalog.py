@@ -20,6 +20,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import ScannedTable, quoted
 
 OpenTable = Callable[..., ScannedTable]
+OpenSchema = Callable[[QueryRun, str, str], dict[str, ScannedTable]]
 
 # Matches a table name that encodes a call. The arguments are hex-encoded, because table names ignore case.
 _CALL = re.compile(r"(\w+)\(([0-9A-F,]*)\)")
@@ -29,7 +30,8 @@ _ARGUMENTS = ("first_name", "second_name", "third_name")
 class Catalog:
     """Resolves table names to added tables, calls of table functions, or topics."""
 
-    def __init__(self, connection: Connection, open_topic: OpenTable) -> None:
+    def __init__(self, connection: Connection, open_topic: OpenTable, open_schema: OpenSchema = lambda *_: {}) -> None:
+        self.open_schema = open_schema
         self._open_topic = open_topic
         self._connection = connection
         self.tables: dict[str, OpenTable] = {}

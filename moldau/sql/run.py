@@ -12,6 +12,7 @@ import duckdb
 from moldau.client.admin.metadata import topic_metadata
 from moldau.client.config import Connection, split_address
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.views.captured_tables import topic_name
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
 from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.filters import OFFSET, TIMESTAMP
@@ -20,26 +21,34 @@ from moldau.sql.report import ScanReport
 from moldau.sql.topics.log import TopicLog
 from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 
+_QUALIFIED_NAME = re.compile(r'(\b[a-z_]\w*|"[\w.-]+")\.(?=(\w+|"[^"]+"))')
+
 
 @dataclass
 class Snapshots:
     """The fixed offset ranges of the topics for one query, or for one block of queries.
 
     The end offsets of all topics must be taken at the same moment, but DuckDB asks for tables one by one. So the topics
-    are guessed in advance: a topic is included if its name occurs as a word in the SQL text.
+    are guessed in advance: a topic is included if its name occurs as a word in the SQL text. A name `a.b` may be a
+    captured table, so it includes the topics that start with `a` and end with `b`.
     """
 
     has_all_topics: bool = False
     words: set[str] = field(default_factory=set)
+    qualified: set[tuple[str, str]] = field(default_factory=set)
     topics: dict[str, TopicSnapshot] = field(default_factory=dict)
 
     def expect(self, text: str) -> None:
         """Record the words of a SQL text as possible topic names."""
         self.words.update(re.findall(r"\w+", text.lower()), re.findall(r"[\w.-]+", text.lower()))
+        for prefix, table in _QUALIFIED_NAME.findall(text.lower()):
+            self.qualified.add((prefix.strip('"'), topic_name(table.strip('"'))))
 
     def is_missing(self, topic: str) -> bool:
         """Return whether the query may use this topic, and its offset range has not been fixed yet."""
-        is_expected = topic.lower() in self.words or (self.has_all_topics and not topic.startswith("__"))
+        name = topic.lower()
+        may_be_table = any(name.startswith(prefix) and name.endswith(table) for prefix, table in self.qualified)
+        is_expected = may_be_table or name in self.words or (self.has_all_topics and not topic.startswith("__"))
         return is_expected and topic not in self.topics
 
 

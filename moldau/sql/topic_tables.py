@@ -9,10 +9,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.views.captured_tables import TableDeclaration, by_sql_name, read_tables
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.client.views.feed_watch import FeedWatch
 from moldau.client.views.store import read_declarations
+from moldau.sql.captured.names import named_tables
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import ScannedTable
@@ -57,6 +61,29 @@ class TopicTables:
         from moldau.sql.views.tables import view_table  # slow to import
 
         return view_table(run, view, mask, reading, self._cache, is_strict=self._is_strict)
+
+    def open_schema(self, run: QueryRun, schema: str, required: str) -> dict[str, ScannedTable]:
+        """Return the captured tables of a `topic.prefix` that the query names. See `named_tables`."""
+        tables = named_tables(run, schema, required)
+        return {name: self._open_captured(run, table) for name, table in tables.items()}
+
+    def _open_captured(self, run: QueryRun, table: TableDeclaration) -> ScannedTable:
+        from moldau.sql.captured.tables import CapturedTable  # slow to import
+
+        return CapturedTable(run, table, self._mask_of(table.topic), self._cache, is_strict=self._is_strict).open()
+
+    def captured_tables(self) -> dict[tuple[str, str], TableDeclaration]:
+        """Return the valid declarations by schema and name, with the column types that queries get."""
+        with BrokerPool(self._connection) as brokers:
+            declared = read_tables(brokers, all_topics(brokers))
+        tables = {}
+        for name, table in by_sql_name(declared.values()).items():
+            from moldau.sql.captured.columns import TableColumns  # slow to import
+
+            with suppress(QueryError):
+                types = TableColumns(table, self._mask_of(table.topic)).types
+                tables[name] = replace(table, columns={column: str(kind) for column, kind in types.items()})
+        return tables
 
     @cached_property
     def _cache(self) -> ViewCache:

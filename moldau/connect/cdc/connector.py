@@ -13,8 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
+from moldau.client.views.captured_tables import topic_name
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
-from moldau.connect.cdc.names import Patterns, Selection, TableId, topic_name
+from moldau.connect.cdc.names import Patterns, Selection, TableId
+from moldau.connect.cdc.reread_protocols import Events
 from moldau.connect.cdc.table_rereads import TableHistory
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters.types_header import BINARY_HEADER
@@ -414,6 +416,11 @@ class CaptureSource(SourceConnector):
     def captures(self, table: TableId) -> bool:
         """Return whether the include and exclude lists select a table."""
         return self.namespaces.match(table.namespace) and self.tables.match(str(table))
+
+    def describe_table(self, table: TableId) -> Events | None:
+        """Return the record builder for a table as the database's catalog shows it, or None if there is none."""
+        del table
+        return None
 
     def is_signal_table(self, table: TableId) -> bool:
         return "source" in self.signal_channels and str(table) == self.signal_table

@@ -1,4 +1,4 @@
-"""Builds the names of tables, topics and schemas, and matches names against lists of regular expressions."""
+"""Builds the names of tables and schemas, and matches names against lists of regular expressions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from moldau.core.base.java_regex import compile_java
 
 # Matches the commas that separate patterns. It skips an escaped comma, and the comma in a quantifier like {1,3}.
 _SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
-_NOT_IN_TOPIC = re.compile(r"[^a-zA-Z0-9._-]")
 
 
 class TableId(NamedTuple):
@@ -75,11 +74,6 @@ def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[s
             yield old, spare
         else:
             yield old, waiting.pop(old)
-
-
-def topic_name(name: str) -> str:
-    """Replace each character that Kafka does not allow in a topic name with an underscore."""
-    return _NOT_IN_TOPIC.sub("_", name)
 
 
 def adjusted(name: str, mode: str, *, is_field: bool = False) -> str:

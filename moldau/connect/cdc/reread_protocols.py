@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from moldau.connect.cdc.names import TableId
 from moldau.connect.destinations import Destinations
-from moldau.connect.records import SourceRecord
+from moldau.connect.records import Schema, SourceRecord
 from moldau.serialization.changes.snapshot_marks import SnapshotMark
 
 Headers = tuple[tuple[str, bytes | None], ...]
@@ -63,6 +63,8 @@ class Events(Protocol):
 
     table: TableId
     topic: str
+    key_schema: Schema | None
+    value_schema: Schema
 
     @property
     def key_fields(self) -> Sequence[object]: ...

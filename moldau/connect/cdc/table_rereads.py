@@ -111,6 +111,7 @@ class TableHistory:
         self._is_taken_over = False  # whether the offset came from Debezium or an earlier release, without a history
         # Sending an extra row to deliver headers needs an incremental snapshot, so `initial_only` sends no such rows.
         self._sends_carriers = connector.rereads and connector.snapshot_mode != "initial_only"
+        self._described: dict[TableId, Events] = {}
         self._listing: dict[str, list[TableId]] = {}
         self._listing_due_s = 0.0
 
@@ -184,6 +185,16 @@ class TableHistory:
             entry.renames.append((*step, place))
             self.altered(table)
 
+    def renames(self, table: TableId) -> list[tuple[str, str | None, int | str]]:
+        """Return the current entries of a table's header `moldau.renames`."""
+        return list(self._entries[table].renames) if table in self._entries else []
+
+    def take_described(self) -> list[Events]:
+        """Return and forget the record builders of the tables whose reading has ended. They may have had no row."""
+        described = list(self._described.values())
+        self._described.clear()
+        return described
+
     def lose_past(self, table: TableId) -> None:
         """Record that the sinks' copies of a table may have unknown columns, left by an earlier run."""
         self._entry(table).has_lost_past, self._position = True, None
@@ -211,7 +222,7 @@ class TableHistory:
         have unknown columns. The result is False if another captured table shares the topic.
         """
         connector = self._connector
-        if self._shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
+        if self.shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
             return False
         self.lose_past(table)
         return True
@@ -256,7 +267,7 @@ class TableHistory:
         """Note whether a table is going to be read again, so that sinks can wait for its rows."""
         connector = self._connector
         if is_awaited:
-            is_whole = connector.snapshot_select(table) is None and not self._shared_with(table)
+            is_whole = connector.snapshot_select(table) is None and not self.shared_with(table)
             is_awaited = is_whole and not connector.kept_operations
         if is_awaited or table in self._entries:
             entry = self._entry(table)
@@ -297,7 +308,7 @@ class TableHistory:
         if "t" in connector.skipped_operations:
             connector.counts["skipped_truncates"] += 1
             return self.emptied(events, source, "it was truncated")
-        if not self._shared_with(events.table):
+        if not self.shared_with(events.table):
             self._mark(events.table, SnapshotState.TRUNCATED)
         return events.truncate(source)
 
@@ -331,7 +342,7 @@ class TableHistory:
             self.repeats(table, is_repeated=False)
         if connector.previewing or (is_new and not connector.destinations.has_records(events.topic)):
             return []
-        if is_new and not self._shared_with(table):
+        if is_new and not self.shared_with(table):
             self.lose_past(table)
         if is_filtered:
             self._warn_of_kept_rows(table, "it is read again, but a condition or statement filters the snapshot")
@@ -348,6 +359,7 @@ class TableHistory:
 
     def end(self, events: Events, source: Source, *, in_chunks: bool = False) -> None:
         """Record that a table's snapshot ends in the current batch."""
+        self._described[events.table] = events
         if (repeated := self._entries.get(events.table)) is not None and repeated.is_repeated:
             repeated.is_repeated = False
             self._restored.append(repeated)
@@ -380,6 +392,7 @@ class TableHistory:
 
     def carrier(self, events: Events, source: Source) -> list[SourceRecord]:
         """Return the record that reports the finished snapshot of an empty table, if it is still needed."""
+        self._described[events.table] = events
         entry = self._entries[events.table]
         records = events.carrier(source, entry.mark) if entry.mark and entry.lacks_carrier else []
         self.needs_no_carrier(events.table)
@@ -500,13 +513,13 @@ class TableHistory:
         """Return whether sinks may be told to remove a table's obsolete rows. If not, log a warning."""
         if kept := self._connector.kept_operations:
             self._warn_of_kept_rows(table, f"{event}, but skipped.operations has {kept[0]}")
-        elif other := self._shared_with(table):
+        elif other := self.shared_with(table):
             self._warn_of_kept_rows(table, f"{event}, but it shares its topic with {other}")
         else:
             return True
         return False
 
-    def _shared_with(self, table: TableId) -> TableId | None:
+    def shared_with(self, table: TableId) -> TableId | None:
         """Return another captured table that is routed to the same topic, or None."""
         return next((other for other in self._by_topic().get(self._topic(table), ()) if other != table), None)
 

@@ -6,6 +6,8 @@ from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.captured_records import deletes_after
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.debezium.table_router import ByLogicalTableRouter
+from moldau.connect.transforms.kafka.headers import InsertHeader
+from moldau.connect.transforms.kafka.predicates import TopicNameMatches
 from moldau.connect.transforms.kafka.routing import RegexRouter
 from moldau.serialization.changes.snapshot_marks import Deletes
 
@@ -35,6 +37,15 @@ class TopicRoutes:
                     step.transform.apply(record)
             self._routes[topic] = record.topic
         return self._routes[topic]
+
+    def keeps_rows(self, topic: str) -> bool:
+        """Return whether the transforms are known to leave a topic's name, keys and values as they are."""
+        for step in self._steps:
+            is_skipped = isinstance(step.predicate, TopicNameMatches) and not step.applies_to(Record(topic, {}))
+            only_routes = type(step.transform) is RegexRouter and isinstance(step.predicate, TopicNameMatches | None)
+            if not (is_skipped or only_routes or type(step.transform) is InsertHeader):
+                return False
+        return self.route(topic) == topic
 
     def passes_tombstones(self, topic: str) -> bool:
         """Return whether all of the connector's transforms are known to keep a topic's tombstones."""

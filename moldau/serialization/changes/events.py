@@ -83,6 +83,8 @@ class ChangeEventReader:
 
     `on_layout` is called for each new row layout. It receives the fields for which a column was found, and the names of
     all columns.
+
+    If `unreadable_value` is given, it replaces a value that cannot be converted, and the event stays valid.
     """
 
     read: PayloadReader
@@ -94,6 +96,7 @@ class ChangeEventReader:
     ignores_case: bool = False
     zero_date_is_null: bool = False
     on_layout: LayoutListener | None = None
+    unreadable_value: object = None
 
     def __post_init__(self) -> None:
         # A function that returns how many of the declared renames had happened by a given time.
@@ -148,7 +151,9 @@ class ChangeEventReader:
                 elif convert is not None and value is not None:
                     value = convert(value)
             except UNREADABLE as error:
-                raise ValueError(f"column {column}: {error}") from None
+                if self.unreadable_value is None:
+                    raise ValueError(f"column {column}: {error}") from None
+                value = self.unreadable_value
             row[field] = value
         return dump_json(row), unchanged
 

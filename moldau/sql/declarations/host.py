@@ -7,6 +7,7 @@ from typing import Protocol
 
 from duckdb import DuckDBPyConnection
 
+from moldau.client.config import Connection
 from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.catalog import OpenTable
 from moldau.sql.limits import Limits
@@ -15,6 +16,7 @@ from moldau.sql.tables import ScannedTable
 
 
 class Host(Protocol):
+    connection: Connection
     duckdb: DuckDBPyConnection
     registry: RegistryClient | None
     limits: Limits

@@ -108,7 +108,7 @@ class DeclaredSchema:
         scalars.set_time_zone(zone)
         for function in self._functions.items():
             scalars.add_function(*function)
-        table = self._tables[name] = StoredTable(statement, scalars, self._schemas)
+        table = self._tables[name] = StoredTable(statement, scalars, self._schemas, self._database.connection)
         # Keep the DuckDB connection of `scalars` open only if it is needed to evaluate computed columns.
         if not table.declared.computed.fields:
             scalars.connection.close()

@@ -11,6 +11,7 @@ from functools import partial
 
 import pyarrow as pa
 
+from moldau.client.config import Connection
 from moldau.serialization.schema_cache import SchemaCache
 from moldau.sql.declarations.records import RowReader
 from moldau.sql.filters import TIMESTAMP
@@ -22,6 +23,7 @@ from moldau.streams.dsl.app import App
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateTable
+from moldau.streams.sql.topics.captured_columns import current_columns
 from moldau.streams.sql.topics.tables import DeclaredTable
 from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
 from moldau.streams.sql.values.scalars import Scalars
@@ -64,11 +66,15 @@ class Form(StrEnum):
 class StoredTable:
     """A declared table that DuckDB reads from a topic. An invalid declaration raises SqlError."""
 
-    def __init__(self, statement: CreateTable, scalars: Scalars, schemas: SchemaCache | None) -> None:
+    def __init__(
+        self, statement: CreateTable, scalars: Scalars, schemas: SchemaCache | None, connection: Connection
+    ) -> None:
         """Validate a CREATE TABLE statement, and plan how queries read the table's rows from its topic."""
         app = App("query")
         self.name = statement.name
-        self.declared = table = DeclaredTable(statement, app, scalars, schemas)
+        captured = partial(current_columns, connection)
+        self.declared = table = DeclaredTable(statement, app, scalars, schemas, captured=captured)
+        table.rows.decoded = set(table.rows.columns)  # later queries may use any column
         # Add a dummy sink, which never runs. Without a sink, the plan would leave out the table's source.
         table.stream(table.time_column).to("rows")
         self._plan = app.plan()

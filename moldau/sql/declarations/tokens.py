@@ -10,6 +10,8 @@ import duckdb
 
 WINDOW_CALL = re.compile(r"\b(tumble|hop|session) \(")  # to be matched against the result of `words_of`
 DROP = re.compile(r'drop (materialized view|view|table) (if exists )?(\w+|"(?:[^"]|"")+") (?:cascade |restrict )?')
+_NAME = r'\w+|"(?:[^"]|"")+"'
+_QUALIFIED_NAME = re.compile(rf"({_NAME})(?:(?= \. ({_NAME})))?")
 
 
 def split_statements(text: str) -> Iterator[str]:
@@ -51,6 +53,16 @@ def words_of(text: str) -> str:
         if kind != duckdb.token_type.comment
     )
     return " ".join(words) + " "
+
+
+def qualified_names(text: str) -> set[tuple[str, str]]:
+    """Return both parts of each name of the form `a.b`, in lower case and without quotes."""
+    pairs = _QUALIFIED_NAME.findall(words_of(text))
+    return {(_unquoted(qualifier), _unquoted(name)) for qualifier, name in pairs if name}
+
+
+def _unquoted(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name.startswith('"') else name
 
 
 def literal(text: str) -> str:

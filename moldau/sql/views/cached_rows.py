@@ -9,15 +9,14 @@ from functools import cached_property, partial
 import numpy as np
 import pyarrow as pa
 
-from moldau.client.consumer.bulk_reader import FetchedPartition
-from moldau.client.consumer.fingerprints import RecordIdentity, identity_at
-from moldau.client.consumer.position_check import LogFacts, ReaderPosition, compare_position
+from moldau.client.consumer.fingerprints import RecordIdentity
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.sql.filters import Mask
 from moldau.sql.tables import Scan
 from moldau.sql.topics.snapshots import TopicSnapshot
 from moldau.sql.topics.table import TopicBatch, TopicReader
 from moldau.sql.views import record_index
+from moldau.sql.views.new_records import NotCacheable, new_records
 from moldau.sql.views.record_index import EMPTY_INDEX, GROUP, ID, PARTITION, compacted, index_of, places_of, record_ids
 from moldau.sql.views.rows import ViewRows
 from moldau.streams.columnar.records import Numbers, RecordColumns
@@ -25,10 +24,6 @@ from moldau.streams.columnar.records import Numbers, RecordColumns
 _HELD_RECORDS = 10_000  # If a refresh finds more new records, it fetches them a second time to decode them.
 _REPEATS_MIN = 20  # a text column is dictionary-encoded if its average value occurs this often
 _APPENDED_SHARE = 0.25  # the cached rows are compacted when their index has grown by this fraction
-
-
-class NotCacheable(Exception):
-    """The rows are too large, have a record that needs a warning, or no longer match the topic."""
 
 
 @dataclass(frozen=True)
@@ -115,40 +110,11 @@ class Refresh:
         return new
 
     def _new_batches(self, old: CachedRows, last_records: dict[int, RecordIdentity]) -> Iterator[TopicBatch]:
-        """Yield the records that `old` lacks, and fill `last_records`. Raise NotCacheable if `old` is not valid.
-
-        The last known record of each partition is fetched again, even if no record follows it. That fetch shows whether
-        the log still has the record that the cache saw at this offset. It also lets the broker check the user's rights.
-        """
-        unread, firsts, unconfirmed = dict(self._snapshot.ranges), {}, {}
-        for partition, known in old.snapshot.ranges.items():
-            if (offsets := unread[partition]).start < known.stop:
-                if offsets.start < known.start or partition not in old.last_records:
-                    raise NotCacheable
-                unconfirmed[partition] = ReaderPosition(known.stop, "", *old.last_records[partition])
-                # A transaction that the old snapshot skipped may have been committed since.
-                firsts[partition] = min([known.stop, *old.snapshot.skipped.get(partition, {}).values()])
-                unread[partition] = range(max(offsets.start, firsts[partition] - 1), offsets.stop)
-
-        def check(part: FetchedPartition) -> None:
-            partition, stop = part.partition, unread[part.partition].stop
-            if record := identity_at(part, stop - 1):
-                last_records[partition] = record
-            if part.first_gap is not None and max(part.first_gap, firsts.get(partition, stop)) < stop:
-                raise NotCacheable  # compaction may have removed a tombstone that the cache has never seen
-            if position := unconfirmed.get(partition):
-                history = compare_position(position, LogFacts(stop, record=identity_at(part, position.offset - 1)))
-                if history.is_same and history.is_confirmed:
-                    del unconfirmed[partition]
-
-        for partition, records in self._reader.log.read_ranges(unread, check):
-            batch = TopicBatch(self._unmasked, partition, records).only(records.offsets >= firsts.get(partition, 0))
-            if self._has_row_keys and batch.records.keys.null_count():
+        """Yield the records that `old` lacks, and fill `last_records`. Raise NotCacheable if `old` is not valid."""
+        for partition, records in new_records(self._reader.log, old.snapshot, old.last_records, last_records):
+            if self._has_row_keys and records.keys.null_count():
                 raise NotCacheable
-            if len(batch):
-                yield batch
-        if unconfirmed:
-            raise NotCacheable
+            yield TopicBatch(self._unmasked, partition, records)
 
     def _indexed(self, batches: Iterable[TopicBatch]) -> tuple[Numbers, list[TopicBatch]]:
         """Return the index of some batches. Also return the last batches, up to `_HELD_RECORDS` records."""

@@ -141,6 +141,7 @@ class ExecutionPlan:
         self.reordered_queries: dict[str, list[str]] = {}  # the texts of SQL queries with rearranged joins, by name
         self.written_order: Sequence[str] = ()  # the SQL queries that are told to join in the order of FROM
         self.query_keys: Mapping[str, object] = {}  # by SQL query: a value that changes if its record keys do
+        self.unpinned_columns: Mapping[str, bytes] = {}  # see `sql/topics/captured_columns.py`
         self.rounding = DecimalRounding()
         self.output_epochs: Mapping[str, int] = {}  # from the manifest; see `engine/outputs/held_rows.py`
         self.view_forms = ViewForms()

@@ -37,6 +37,7 @@ from moldau.streams.errors import MissingSourceTopic, WriteFailed
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
 from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
+from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.edits.promotions import require_writable, store_idle_digest
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, require_inputs, topic_ids
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
@@ -194,6 +195,8 @@ class StreamWorker(WorkerContext):
         """
         size_limit = SizeLimit.from_settings(self.connection.settings)
         partitions = prepare_topics(cluster, self.plan, message_bytes=size_limit.message_bytes)
+        ManifestTopic(self.plan.app, self.connection, cluster).pin_columns(self.plan.unpinned_columns)
+        self.plan.unpinned_columns = {}
         publish_views(self.connection, cluster, self.plan.app, self.plan.views, self.plan.outputs)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)

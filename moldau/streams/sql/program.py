@@ -30,6 +30,7 @@ from moldau.streams.sql.syntax.errors import SqlError, SqlNote, UnboundedStateWa
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
+from moldau.streams.sql.topics.captured_columns import PinnedColumns
 from moldau.streams.sql.topics.options import PLAIN_VIEW_OPTIONS, VIEW_OPTIONS, given_options
 from moldau.streams.sql.topics.streams import StreamSource, as_stream
 from moldau.streams.sql.topics.tables import DeclaredTable, TopicReader
@@ -61,6 +62,7 @@ class SqlProgram:
         self._unnamed_queries = 0
         self._reordered: dict[str, list[str]] = {}  # the texts of each query whose joins were rearranged
         self._keys: dict[str, object] = {}
+        self._pinned = PinnedColumns(app.name, app.bootstrap_servers, app.settings)
         self._rounding = DecimalRounding()
         # `translate_again` needs the following.
         self._queries: list[CreateView | tuple[Statement, str, Stream]] = []
@@ -141,6 +143,7 @@ class SqlProgram:
         self._topics.check_plan(plan)
         plan.ordered_outputs = self._topics.appended
         plan.views = self._views
+        plan.unpinned_columns = self._pinned.unsaved
         plan.sql_texts = self._texts
         plan.reordered_queries = self._reordered
         plan.written_order = self._in_written_order
@@ -166,7 +169,9 @@ class SqlProgram:
         self._check_unused(statement.name)
         if isinstance(statement, CreateTable):
             on_rounding = partial(self._rounding.admit, statement.name)
-            table = DeclaredTable(statement, self._app, self._scalars, on_rounding=on_rounding)
+            table = DeclaredTable(
+                statement, self._app, self._scalars, on_rounding=on_rounding, captured=self._pinned.find
+            )
             self._topics.add_table(table)
             self._tables[statement.name.lower()] = table
         else:

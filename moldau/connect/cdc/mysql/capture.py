@@ -6,6 +6,7 @@ import logging
 import time
 
 from moldau.connect.cdc.connector import NEEDS_SNAPSHOT
+from moldau.connect.cdc.events import TableEvents
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.mysql.binlog import BinlogGone
@@ -22,7 +23,7 @@ from moldau.connect.cdc.mysql.setup import require_complete_binlog, require_setu
 from moldau.connect.cdc.mysql.snapshots.chunks import Chunks
 from moldau.connect.cdc.mysql.snapshots.snapshot import BATCH_BYTES, Progress, Snapshot
 from moldau.connect.cdc.mysql.stream import Stream
-from moldau.connect.cdc.mysql.tables import source_block
+from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.signals import SignalTopic
 from moldau.connect.cdc.stored_state import pack, unpack
@@ -243,6 +244,11 @@ class Capture:
         """Return the binlog position after the last transaction that the stream has read."""
         assert self._stream is not None
         return self._stream.committed
+
+    def describe_table(self, table: TableId) -> TableEvents | None:
+        """Return the record builder for a table's current definition, or None if the table does not exist."""
+        described = self._catalog.describe(table)
+        return None if described is None else CapturedTable(self._settings, described, is_read=True).events
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch, or None if there is none within `wait_s`.

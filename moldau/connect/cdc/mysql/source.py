@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from moldau.connect.cdc.mysql.settings import BinlogSettings
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.reread_protocols import Events
 from moldau.connect.records import Positions, SourceBatch
 
 if TYPE_CHECKING:
@@ -35,6 +37,10 @@ class MySqlSource(BinlogSettings):
     def poll(self, wait_s: float) -> SourceBatch | None:
         assert self._capture is not None
         return self._capture.poll(wait_s)
+
+    def describe_table(self, table: TableId) -> Events | None:
+        assert self._capture is not None
+        return self._capture.describe_table(table)
 
     def interrupt(self) -> None:
         if self._capture is not None:

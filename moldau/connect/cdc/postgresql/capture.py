@@ -10,6 +10,7 @@ from contextlib import suppress
 import psycopg
 
 from moldau.connect.cdc.connector import NEEDS_SNAPSHOT
+from moldau.connect.cdc.events import TableEvents
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
@@ -25,7 +26,7 @@ from moldau.connect.cdc.postgresql.setup.identity_trigger import IdentityTrigger
 from moldau.connect.cdc.postgresql.setup.publication import Publication
 from moldau.connect.cdc.postgresql.slot import LOG_END, SlotMonitor, create_slot
 from moldau.connect.cdc.postgresql.snapshot import Snapshot, SnapshotOutdated
-from moldau.connect.cdc.postgresql.tables import TableContext
+from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
 from moldau.connect.cdc.postgresql.takeover import take_over
 from moldau.connect.cdc.signals import Signal, SignalTopic
 from moldau.connect.records import Position, SourceBatch, SourceRecord
@@ -200,6 +201,12 @@ class Capture:
         if not self._publication.has_all_tables:
             query = "SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE txid_current() END"
             [(self._writers_before,)] = self._connection.execute(query).fetchall()
+
+    def describe_table(self, table: TableId) -> TableEvents | None:
+        """Return the record builder for a table's current definition, or None if the table does not exist."""
+        generated = self._watch.generated(table)
+        stored = read_table(self._connection, table, self._settings.publication, with_generated=generated)
+        return None if stored is None else CapturedTable(self._context, stored.relation, stored.facts).events
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch, or None if there is nothing new within `wait_s`.

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.reread_protocols import Events
 from moldau.connect.records import Positions, SourceBatch
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
@@ -40,6 +42,10 @@ class PostgresSource(PostgresSettings):
         """End an open snapshot transaction, so that a paused task holds no table locks."""
         assert self._capture is not None
         self._capture.close_snapshot()
+
+    def describe_table(self, table: TableId) -> Events | None:
+        assert self._capture is not None
+        return self._capture.describe_table(table)
 
     def interrupt(self) -> None:
         if self._capture is not None:

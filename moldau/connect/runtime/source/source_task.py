@@ -45,6 +45,7 @@ from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
 from moldau.connect.runtime.source.source_conversion import SourceConversion
+from moldau.connect.runtime.source.table_declarations import TableDeclarations
 from moldau.connect.runtime.source.topic_creation import TopicCreation
 from moldau.connect.runtime.source.worker_destinations import WorkerDestinations
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
@@ -125,6 +126,7 @@ class SourceTask:
         self._splits_grown_records = False  # whether the source can split records that transforms made too large
         self._certificates = TlsWatch({**connection.settings, **config.client})
         self._cuts: CutTracker | None = None
+        self._declarations: TableDeclarations | None = None
         self._is_whole = True  # whether the produced records end between two database transactions
         self._producer: Producer
 
@@ -160,6 +162,10 @@ class SourceTask:
                 source.start(positions)
                 if isinstance(source, CaptureSource) and source.writes_cuts:
                     self._open_cuts(source, positions)
+                if isinstance(source, CaptureSource):
+                    writer = self._connection.with_settings(self._config.client)
+                    self._declarations = TableDeclarations(source, self._config, self._destinations, writer)
+                    self._declare_tables()
                 self._task.working()
                 with unwrap_fatal_errors():
                     return self._work(source)
@@ -352,6 +358,7 @@ class SourceTask:
                     due = max(began_s + interval_s, due - interval_s / 2)
             if not self._new and abs(time.time() - self._task.progress_s) >= _POLL_S:
                 self._task.note_progress(time.time(), source.unreadable_inputs)
+            self._declare_tables()
             self._conversion.chain.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break
@@ -363,6 +370,11 @@ class SourceTask:
         self._commit(source)
         self._conversion.chain.warn_of_missing_fields(is_last_call=True)
         return True
+
+    def _declare_tables(self) -> None:
+        """Publish the changed columns of captured tables, unless their records are still uncommitted."""
+        if self._declarations is not None and not self._new:
+            self._declarations.publish()
 
     def _commit_time(self, due: float, interval_s: float) -> float:
         """Return when to commit, given the regular time `due`.
@@ -388,6 +400,8 @@ class SourceTask:
         records = self._converted(source, batch.records)
         if records is None:
             return False  # The batch's offset is not stored, so the next start reads the batch again.
+        if self._declarations is not None:
+            self._declarations.note(batch.records)
         self._new_topics.ensure(_topics(records))
         self._begin()
         if self._tracer is None or not records:
@@ -425,6 +439,7 @@ class SourceTask:
             self._note_offset(stored_stop.PARTITION, None)
         self._commit_offsets()
         source.committed(self._stored.positions)
+        self._declare_tables()
 
     def _commit_offsets(self) -> None:
         """Write the new source offsets, commit them with the produced records, and update the counters."""

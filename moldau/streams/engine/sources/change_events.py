@@ -140,7 +140,13 @@ class _EventDecoder:
     """Decodes the keys and change events of a source, and warns about missing columns."""
 
     def __init__(
-        self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, *, is_table: bool = False
+        self,
+        source: SourceNode | TableSource,
+        row: ValueType,
+        formats: TopicFormats,
+        *,
+        is_table: bool = False,
+        unreadable_value: object = None,
     ) -> None:
         """Prepare to decode a source topic's database change events into rows of type `row`."""
         self.source = source
@@ -161,7 +167,8 @@ class _EventDecoder:
             is_table=is_table,
             ignores_case=form is not None,
             zero_date_is_null=form is not None,
-            on_layout=self._warn_of_missing,
+            on_layout=self._warn_of_missing if unreadable_value is None else None,
+            unreadable_value=unreadable_value,
         )
 
     def _warn_of_missing(self, fields: Collection[str], columns: Sequence[str]) -> None:
@@ -288,11 +295,23 @@ class TableChanges:
     """Converts change events to the `captured_format` messages that update a table."""
 
     def __init__(
-        self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, partitions: Owners = 0
+        self,
+        source: SourceNode | TableSource,
+        row: ValueType,
+        formats: TopicFormats,
+        partitions: Owners = 0,
+        *,
+        unreadable_value: object = None,
+        keys_by_offset: bool = False,
     ) -> None:
+        """Prepare the conversion. See `ChangeEventReader` for `unreadable_value`.
+
+        With `keys_by_offset`, an event without a key is not rejected, but gets its partition and offset as its key.
+        """
+        self._keys_by_offset = keys_by_offset
         self.partitions = partitions  # the partitions of the records that `convert` gets next
         self._topic = source.topic
-        self._decoder = _EventDecoder(source, row, formats, is_table=True)
+        self._decoder = _EventDecoder(source, row, formats, is_table=True, unreadable_value=unreadable_value)
         self._serde = ValueSerde(row, is_external=True)
         self._has_user_class, self._has_hooks = row_format(row.type) is None, not row.is_json_object
         # The latest finished snapshot of each connector that writes to the topic, by partition and connector.
@@ -394,6 +413,8 @@ class TableChanges:
         if event.is_truncate:
             is_reported = mark is not None and mark.state is SnapshotState.TRUNCATED
             return [] if is_reported else [_message(record, None, Truncate(origin))]
+        if key is None and self._keys_by_offset:
+            key = b"\xff%d:%d" % (origin.partition, origin.offset)
         if key is None:
             raise Broken(
                 record.at,

@@ -4,6 +4,7 @@
     "manifest"      A `Manifest` as JSON. A large one is compressed with gzip.
     "route:TOPIC"   Empty. The key records that the program has chosen the undeclared output TOPIC at run time.
     "producer:ID"   The history numbers for which this producer id belongs to the program. Empty means all.
+    "columns:TOPIC" The pinned columns of the captured table in TOPIC, as the JSON of `CapturedColumns`.
     "idle"          A hash of the program's offsets and end offsets when it was last idle; see `promotions`.
 
 A history number is a leader epoch divided by `HISTORY_GAP`. It rises after a restore from a backup or a failover to a
@@ -15,7 +16,7 @@ from __future__ import annotations
 import gzip
 import logging
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from itertools import chain
 
@@ -40,6 +41,7 @@ logger = logging.getLogger("moldau.streams")
 MANIFEST_KEY = b"manifest"
 _ROUTE = b"route:"
 _PRODUCER = b"producer:"
+_COLUMNS = b"columns:"
 _IDLE = b"idle"
 _TIMEOUT_S = 30.0
 _PLAIN_BYTES_MAX = 900_000  # a little below the default limit for a record
@@ -59,13 +61,14 @@ class ManifestTopic:
         # Maps each producer id to the history numbers (leader epoch // HISTORY_GAP) for which the id is valid.
         self.producers: dict[int, set[int]] = {}
         self.idle_digest: bytes | None = None
+        self.pinned_columns: dict[str, bytes | None] = {}  # by topic
         self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection
         self._cluster = cluster
         self._warnings = LogLimiter(logger)
 
     def read(self) -> Manifest | None:
-        """Return the stored manifest, if any, and update `routes`, `producers` and `idle_digest`.
+        """Return the stored manifest, if any, and update `routes`, `producers`, `pinned_columns` and `idle_digest`.
 
         Raise ConfigError if the manifest is invalid.
         """
@@ -81,6 +84,8 @@ class ManifestTopic:
                 elif record.key is not None and record.key.startswith(_PRODUCER):
                     histories = set(map(int, (record.value or b"").split()))
                     self.producers[int(record.key.removeprefix(_PRODUCER))] = histories
+                elif record.key is not None and record.key.startswith(_COLUMNS):
+                    self.pinned_columns[record.key.removeprefix(_COLUMNS).decode()] = record.value
                 elif record.key == _IDLE:
                     self.idle_digest = record.value
         if manifest is not None and manifest.startswith(_GZIP_MAGIC):
@@ -97,6 +102,11 @@ class ManifestTopic:
         """Store the hash of the program's offsets and end offsets, if it has changed."""
         if digest != self.idle_digest:
             self._put([(_IDLE, digest)], is_vital=False)
+
+    def pin_columns(self, columns: Mapping[str, bytes]) -> None:
+        """Store the columns of captured tables, by topic. Without them, a migration could change the program."""
+        if columns:
+            self._put([(_COLUMNS + topic.encode(), pinned) for topic, pinned in columns.items()], is_vital=True)
 
     def is_own(self, batch: RecordBatch) -> bool:
         """Return whether a batch is from one of the program's recorded producers."""

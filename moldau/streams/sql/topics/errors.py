@@ -6,4 +6,8 @@ from moldau.streams.sql.syntax.errors import SqlError
 
 
 class SchemaUnavailable(SqlError):
-    """A table's schema cannot be read yet: the registry is unreachable, or has no such schema. You can retry."""
+    """A table's schema cannot be read yet: its source is unreachable, or does not have it yet. You can retry."""
+
+
+class RegistryDown(SchemaUnavailable):
+    """The registry is unreachable, so it is unknown whether it has a table's schema."""

@@ -77,6 +77,7 @@ _SOURCE_OPTIONS: Parsers = {
     "grace": _duration,
     "changes": _one_of(DEBEZIUM),
     "renames": _renames,
+    "columns_version": lambda text: _count(text, 1),
     "errors": _one_of(*ERRORS),
     "dead_letters": _topic,
 }

@@ -24,7 +24,7 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
-from moldau.streams.sql.topics.errors import SchemaUnavailable
+from moldau.streams.sql.topics.errors import RegistryDown, SchemaUnavailable
 from moldau.streams.sql.values.types import members
 
 _WAIT_S = 3.0
@@ -57,6 +57,10 @@ _PROTOBUF_SCALARS = ("", "int32", "int64", "uint32", "uint64", "double", "float"
 _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 
 
+class _NoSubject(RegistryUnavailable):
+    """The registry has responded, and has no schema for the topic."""
+
+
 def registered_columns(
     statement: CreateTable, options: Mapping[str, Any], registry: SchemaCache | Mapping[str, str]
 ) -> tuple[str, CachedSchema, list[ColumnDeclaration]]:
@@ -69,7 +73,9 @@ def registered_columns(
         schema = _latest_schema(options["topic"], registry)
     except (ConfigError, RegistryUnavailable) as error:
         reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Alternatively, {advice}"
-        raise (SqlError if isinstance(error, ConfigError) else SchemaUnavailable)(reason, statement.start) from None
+        if isinstance(error, _NoSubject):
+            raise SchemaUnavailable(reason, statement.start) from None
+        raise (SqlError if isinstance(error, ConfigError) else RegistryDown)(reason, statement.start) from None
     row = schema_type(schema)
     if "changes" in options and members(row).keys() >= ENVELOPE_FIELDS:
         row = members(row)["after"]
@@ -88,7 +94,7 @@ def _latest_schema(topic: str, registry: SchemaCache | Mapping[str, str]) -> Cac
     subject = registry.settings.subject(topic, "", is_key=False)
     schema = wait_for_registry(lambda: registry.latest_if_any(subject, topic, fresh=True), timeout_s=_WAIT_S)
     if schema is None:
-        raise RegistryUnavailable(f"there is no subject {subject}; register a schema for it")
+        raise _NoSubject(f"there is no subject {subject}; register a schema for it")
     return schema
 
 

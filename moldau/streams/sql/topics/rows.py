@@ -50,7 +50,7 @@ class SqlRows:
     formats of the topic's values and keys. They decide whether a JSON column arrives as a string.
 
     `significant` holds the columns that go into the program's fingerprint, a hash that detects edits. Only these
-    columns are sure to exist in stored rows.
+    columns are sure to exist in stored rows. Of a change event, only the columns in `decoded` are read.
     """
 
     def __init__(
@@ -64,16 +64,18 @@ class SqlRows:
         form: str = JSON,
         key_form: str = JSON,
         schema: CachedSchema | None = None,
-        on_rounding: Callable[[str], None] = lambda _column: None,
+        on_rounding: Callable[[str], None] | None = lambda _column: None,
     ) -> None:
         """Generate the row class, and prepare a reader for each column.
 
         `on_rounding` is called with a column's name before one of its numbers is rounded. It may raise ValueError.
+        With None, no number is rounded.
         """
         self.schema = schema
         self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
         self.check_fields = FieldCheck(columns, key_columns)
         self.significant = set(columns)
+        self.decoded = set(columns)
         self.columns = columns
         self.key_columns = key_columns
         self.required = required
@@ -91,7 +93,7 @@ class SqlRows:
                 kind,
                 zone,
                 has_json_text=form in _UNTYPED_TEXT,
-                on_rounding=None if column in exact else partial(on_rounding, column),
+                on_rounding=None if column in exact or on_rounding is None else partial(on_rounding, column),
             )
             for column, kind in columns.items()
         }
@@ -232,7 +234,8 @@ class SqlRows:
 
     def captured_types(self) -> Mapping[str, mi.Type]:
         """Return the type to which each column of a change event is converted before `row` reads it."""
-        return {column: mi.type_info(_captured_type(kind)) for column, kind in self.columns.items()}
+        decoded = (column for column in self.columns if column in self.decoded)
+        return {column: mi.type_info(_captured_type(self.columns[column])) for column in decoded}
 
     def writers(self, target: Target) -> dict[str, ValueWriter]:
         return {column: value_writer(kind, target) for column, kind in self.columns.items()}

@@ -15,9 +15,10 @@ import duckdb
 from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
 
+from moldau.streams.dsl.captured_tables import DEBEZIUM
 from moldau.streams.dsl.row_metadata import SOURCE_TIMESTAMP
 from moldau.streams.dsl.stream import Stream
-from moldau.streams.dsl.topology import JSON
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
@@ -26,7 +27,9 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
 from moldau.streams.sql.syntax.system_time import reject_clock_column
 from moldau.streams.sql.syntax.window_calls import function_name
+from moldau.streams.sql.topics.captured_columns import CapturedColumns, FindColumns
 from moldau.streams.sql.topics.computed_columns import ComputedColumns
+from moldau.streams.sql.topics.errors import RegistryDown, SchemaUnavailable
 from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, TEXT, parsed_options
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.topics.selection import KEY, RECORD_COLUMNS, TIMESTAMP, selected_fields
@@ -47,6 +50,8 @@ logger = logging.getLogger("moldau.streams")
 class TopicReader(Protocol):
     """The part of `App` that declared tables use."""
 
+    name: str
+    bootstrap_servers: str | None
     settings: dict[str, str]
 
     @property
@@ -70,21 +75,25 @@ class DeclaredTable:
         scalars: Scalars,
         schemas: SchemaCache | None = None,
         on_rounding: Callable[[str], None] = lambda _column: None,
+        captured: FindColumns = lambda _topic, _version: None,
     ) -> None:
         """Validate the statement's columns and options. Raise SqlError if they are not valid.
 
         If `schemas` is given, it is used instead of the registry in the app's settings.
-        See `SqlRows` for `on_rounding`.
+        See `SqlRows` for `on_rounding`. `captured` looks up the columns that a capture connector has declared.
         """
         computed = [column for column in statement.columns if column.value is not None]
         order = [column.name for column in statement.columns]
         stored = [column for column in statement.columns if column.value is None]
         self._statement = statement = replace(statement, columns=stored)
+        self._own_names = {*map(folded, order), *RECORD_COLUMNS}
         self._app = app
         self._streams: dict[str | None, Stream] = {}  # by time column
         self.options = parsed_options(statement, TABLE_OPTIONS)
+        self._captured: CapturedColumns | None = None
+        schema, declarations = (None, statement.columns) if stored else self._omitted_columns(schemas, captured)
+        statement = self._statement
         self._check_options()
-        schema, declarations = (None, statement.columns) if statement.columns else self._registered_columns(schemas)
         self.columns: dict[str, DuckDBPyType] = {}
         for declaration in declarations:
             if folded(declaration.name) in map(folded, self.columns):
@@ -111,7 +120,7 @@ class DeclaredTable:
             form=JSON if has_decoded_json else form,
             key_form=self.options.get("key_format", JSON),
             schema=schema,
-            on_rounding=on_rounding,
+            on_rounding=None if self._captured else on_rounding,
         )
         self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
         self.computed = ComputedColumns(self.rows, scalars, self.clock_columns)
@@ -123,8 +132,11 @@ class DeclaredTable:
         # Editing a column in `significant` requires a rebuild. At first these are only the key and time columns, so an
         # unused column can be added without a rebuild. The exception is a table with a primary key and declared
         # columns: all its columns are significant, and `FieldEdits` handles their edits.
-        if schema is not None or not self.primary_key:
+        if not stored or not self.primary_key:
             self.rows.significant = self.computed.with_inputs({*self.primary_key, *filter(None, [self.time_column])})
+        if self._captured:
+            self.rows.decoded = set(self.rows.significant)  # a migration of an unused column must not stop the program
+            self.hidden_columns |= {name: self.columns.pop(name) for name in self._captured.added}
 
     def _add_computed(self, computed: list[ColumnDeclaration], order: list[str], scalars: Scalars) -> None:
         """Add the computed columns to `columns`, and sort all columns as in the list of names `order`."""
@@ -181,6 +193,7 @@ class DeclaredTable:
         key = tuple(fields[column] for column in self.primary_key)
         values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}
         used = self.computed.with_inputs({columns[name] for name in values})
+        self.rows.decoded |= used
         stream = selected_fields(stream, values, translation, self.rows.declared(used))
         if key:
             self.rows.significant |= used
@@ -194,7 +207,7 @@ class DeclaredTable:
         """Return the row attribute of a stored column, or the expression for any other column."""
         if column in self.computed.fields:
             return self.computed.fields[column].expr
-        if column in self.columns:
+        if column in self.rows.attributes:
             return self.rows.attributes[column]
         # In a stream, the record timestamp was overwritten with the time column, so read the original timestamp from
         # the source record. In a table with a primary key, it is not overwritten.
@@ -218,8 +231,49 @@ class DeclaredTable:
             if name in (STREAM_OPTIONS if is_keyed else KEYED_OPTIONS):
                 table = f"a table {'without' if is_keyed else 'with'} a PRIMARY KEY"
                 raise SqlError(f"{name} applies only to {table}: remove the option", option.start)
+            if name == "columns_version" and self._statement.columns:
+                raise SqlError(f"{name} applies only to a table without columns: remove the option", option.start)
             if name in ("renames", "snapshot_wait") and "changes" not in self.options:
                 raise SqlError(f"{name} needs changes = 'debezium'", option.start)
+
+    def _omitted_columns(
+        self, schemas: SchemaCache | None, find: FindColumns
+    ) -> tuple[CachedSchema | None, list[ColumnDeclaration]]:
+        """Return the columns of the topic's registered schema, or else those that its capture connector declares.
+
+        The registry comes first, so that a table from before such declarations keeps its types. The option
+        `columns_version` skips the registry.
+        """
+        topic = self.options["topic"]
+        version = self.options.pop("columns_version", 0)
+        problem = SqlError("columns_version is only for captured tables", self._statement.start)
+        if not version:
+            try:
+                return self._registered_columns(schemas)
+            except RegistryDown:
+                raise
+            except SqlError as error:
+                problem = error
+        if not version and "changes" not in self.options:
+            raise type(problem)(f"{problem}. For a captured table, add changes = 'debezium'", self._statement.start)
+        captured = find(topic, version)
+        if captured is None:
+            reason = f"no capture connector has declared the columns of {topic} yet"
+            raise SchemaUnavailable(f"{reason}, and {problem}", self._statement.start)
+        if not version and captured.table.format in REGISTRY_FORMATS:
+            raise problem
+        return None, self._captured_columns(captured)
+
+    def _captured_columns(self, captured: CapturedColumns) -> list[ColumnDeclaration]:
+        """Return a captured table's columns. Also take its key and options, unless the statement has its own."""
+        table = captured.table
+        statement = self._statement
+        self._statement = replace(statement, primary_key=statement.primary_key or table.key)
+        defaults = {"changes": DEBEZIUM, "format": table.format, "renames": table.timed_renames}
+        self.options = defaults | {"key_format": table.key_format} | self.options
+        added = {name: kind for name, kind in captured.added.items() if folded(name) not in self._own_names}
+        self._captured = CapturedColumns(table, added)
+        return [ColumnDeclaration(name, kind, False, statement.start) for name, kind in (table.columns | added).items()]
 
     def _registered_columns(self, schemas: SchemaCache | None) -> tuple[CachedSchema, list[ColumnDeclaration]]:
         """Return the topic's registered schema and its columns, and set the format option to match."""

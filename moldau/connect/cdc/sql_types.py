@@ -1,0 +1,53 @@
+"""Chooses the DuckDB type under which SQL offers each field of a captured row."""
+
+from __future__ import annotations
+
+from moldau.connect.converters.logical_types import PRECISION
+from moldau.connect.records import Schema
+
+_DIGITS_MAX = 38
+_FREE_SCALE = 9  # for decimals without a fixed scale, or with more digits than DuckDB has
+_BY_TYPE = {
+    "boolean": "BOOLEAN",
+    "int8": "SMALLINT",
+    "int16": "SMALLINT",
+    "int32": "INTEGER",
+    "int64": "BIGINT",
+    "float": "FLOAT",
+    "double": "DOUBLE",
+    "string": "VARCHAR",
+    "bytes": "BLOB",
+    "date": "DATE",
+    "time": "TIME",
+    "timestamp": "TIMESTAMP",
+}
+# The keys are Debezium's semantic types, without their packages.
+_BY_NAME = {
+    **dict.fromkeys(("Time", "MicroTime", "NanoTime", "IsoTime"), "TIME"),
+    **dict.fromkeys(("Timestamp", "MicroTimestamp", "NanoTimestamp", "IsoTimestamp"), "TIMESTAMP"),
+    "Date": "DATE",
+    "ZonedTimestamp": "TIMESTAMPTZ",
+    "MicroDuration": "INTERVAL",
+    "Interval": "INTERVAL",
+    "Json": "JSON",
+    "Uuid": "UUID",
+    "VariableScaleDecimal": f"DECIMAL({_DIGITS_MAX},{_FREE_SCALE})",
+}
+
+
+def sql_type(schema: Schema) -> str:
+    """Return a field's SQL type. Structs and maps, such as geometries, are JSON."""
+    if schema.type == "array" and schema.items is not None:
+        return f"{sql_type(schema.items)}[]"
+    if schema.type == "decimal":
+        return _decimal(int(schema.parameters.get(PRECISION, _DIGITS_MAX)), schema.scale or 0)
+    return _BY_NAME.get((schema.name or "").rpartition(".")[2]) or _BY_TYPE.get(schema.type, "JSON")
+
+
+def _decimal(precision: int, scale: int) -> str:
+    """Return the DECIMAL for a database's decimal, whose scale may be negative or greater than its precision."""
+    places = max(scale, 0)
+    digits = max(precision - scale, 0) + places
+    if digits > _DIGITS_MAX:
+        return f"DECIMAL({_DIGITS_MAX},{min(places, _FREE_SCALE)})"
+    return f"DECIMAL({digits},{places})"
