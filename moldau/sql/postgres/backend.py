@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from typing import Any, NamedTuple
 
 import msgspec
@@ -14,6 +15,8 @@ from moldau.client.net.user_logins import LoginTarget, first_accepted
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.serialization.masking import MaskingRules
 from moldau.sql.errors import ClusterError, LimitExceeded, QueryCancelled, QueryError
+from moldau.sql.postgres.protocol.copy_statement import CopyOptions
+from moldau.sql.postgres.protocol.errors import PostgresError
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.logins import QueryLogin
 from moldau.sql.service.queries import QueryService
@@ -23,11 +26,41 @@ _NO_MESSAGES = memoryview(b"")
 _ERRORS = {error.__name__: error for error in (ClusterError, LimitExceeded, QueryCancelled)}
 
 
+class Activity(msgspec.Struct):
+    """One session, as `pg_stat_activity` shows it."""
+
+    pid: int
+    usename: str
+    application_name: str
+    backend_start: datetime
+    query_start: datetime | None
+    state: str
+    query: str
+
+
+class SessionSnapshot(NamedTuple):
+    """What a query may know about its own session, and about the other sessions of its user."""
+
+    own_pid: int
+    activities: list[Activity]
+    initial_settings: Mapping[str, str]
+
+
+class SessionRequests(msgspec.Struct):
+    """The changes to sessions that a query asks for. `local_settings` overrides `settings` for one transaction."""
+
+    settings: dict[str, str] = {}
+    local_settings: dict[str, str] = {}
+    cancelled_pids: set[int] = set()
+    terminated_pids: set[int] = set()
+
+
 class Job(NamedTuple):
     """One statement for a query process.
 
     `parameters` has the bytes of each parameter, and whether they are binary. If it is None, the statement is only
-    described. `formats` has the client's format codes for the result.
+    described. `formats` has the client's format codes for the result. With `copy`, the rows are encoded for COPY.
+    `sessions` is set only if the text names a function or table that needs it.
     """
 
     text: str
@@ -35,6 +68,8 @@ class Job(NamedTuple):
     parameters: Sequence[tuple[bytes | None, bool]] | None = ()
     formats: Sequence[int] = ()
     settings: Mapping[str, str] = {}
+    copy: CopyOptions | None = None
+    sessions: SessionSnapshot | None = None
 
 
 class Rows(msgspec.Struct, omit_defaults=True):
@@ -46,10 +81,12 @@ class Rows(msgspec.Struct, omit_defaults=True):
     columns: list[str] = []
     types: list[str] = []
     count: int = 0
-    messages: Any = _NO_MESSAGES  # a memoryview of one DataRow message for each row
+    messages: Any = _NO_MESSAGES  # a memoryview of one DataRow message for each row, or of CopyData messages
     parameter_oids: list[int] = []
     warnings: list[str] = []
     error: tuple[str, str] | None = None  # the exception's class name and message
+    error_state: str = ""  # the SQLSTATE, if the exception has one
+    requests: SessionRequests | None = None
 
     def take(self, count: int) -> Rows:
         """Remove up to `count` rows from the start, and return them."""
@@ -106,7 +143,7 @@ class Backend:
     ) -> Rows:
         """Run a job, and return its rows. `timeout_s` is the session's own time limit.
 
-        Raise QueryError or one of its subclasses if the job fails, and LoginFailed if the login is no longer valid.
+        Raise QueryError or PostgresError if the job fails, and LoginFailed if the login is no longer valid.
         """
         deadline_s = time.monotonic() + (timeout_s or math.inf)
         try:
@@ -121,6 +158,8 @@ class Backend:
             raise ClusterError(str(error)) from None
         end = -4 - int.from_bytes(output[-4:])
         rows = msgspec.json.decode(output[end:-4], type=Rows)
+        if rows.error and rows.error_state:
+            raise PostgresError(rows.error_state, rows.error[1])
         if rows.error:
             raise _ERRORS.get(rows.error[0], QueryError)(rows.error[1])
         rows.messages = output[:end]

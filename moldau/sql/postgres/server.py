@@ -10,6 +10,7 @@ import secrets
 import socket
 import ssl
 from collections.abc import Callable
+from functools import partial
 from threading import Event, Lock, Thread
 
 from moldau.core.base.errors import MoldauError
@@ -17,8 +18,9 @@ from moldau.sql.postgres.backend import Backend
 from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.connection import Connection
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
+from moldau.sql.postgres.protocol.job_runner import JobRunner
 from moldau.sql.postgres.protocol.limits import PortLimits
-from moldau.sql.postgres.protocol.login import CANCEL_REQUEST, log_in, negotiate_encryption
+from moldau.sql.postgres.protocol.login import ALPN_PROTOCOL, CANCEL_REQUEST, log_in, negotiate_encryption
 from moldau.sql.postgres.protocol.messages import error_response
 from moldau.sql.postgres.protocol.settings import DEFAULTS
 
@@ -43,13 +45,14 @@ class PostgresServer:
     ) -> None:
         self._listener = listener
         self._backend = backend
-        self._tls = tls
+        self._tls = None if tls is None else partial(self._with_alpn, tls)
+        self._alpn_context: ssl.SSLContext | None = None
         self._limits = limits or PortLimits()
         self._defaults = defaults
         self._stopped = Event()
         self._lock = Lock()
         self._threads: dict[Channel, Thread] = {}
-        self._logged_in: dict[Channel, Connection] = {}
+        self._logged_in: dict[Channel, JobRunner] = {}
 
     def serve(self) -> None:
         """Accept clients until `stop` is called. Then disconnect all clients, and wait for their threads."""
@@ -64,7 +67,7 @@ class PostgresServer:
                 self._stopped.wait(_POLL_S)
         threads = self._threads.copy()
         for channel in threads:
-            channel.interrupt()
+            channel.end("terminating connection because the server is shutting down")
         for thread in threads.values():
             thread.join()
 
@@ -95,22 +98,24 @@ class PostgresServer:
                 self._cancel(fields.take(8))
             else:
                 client = log_in(channel, code, fields, self._backend, self._defaults)
-                connection = Connection(channel, client, self._backend, self._limits)
-                self._admit(channel, connection)
-                connection.serve()
+                runner = JobRunner(channel, client, self._backend, self._runners)
+                self._admit(channel, runner)
+                Connection(channel, runner, self._limits).serve()
         except MoldauError as error:
             last_message = error_response(error, "FATAL")
         except OSError as error:
             log.debug("a SQL client's connection has ended: %s", error)
         finally:
+            if channel.end_reason:
+                last_message = error_response(PostgresError(SqlState.TERMINATED, channel.end_reason), "FATAL")
             channel.close(last_message)
             with self._lock:
                 del self._threads[channel]
                 self._logged_in.pop(channel, None)
 
-    def _admit(self, channel: Channel, connection: Connection) -> None:
+    def _admit(self, channel: Channel, runner: JobRunner) -> None:
         """Count a logged-in connection. Raise PostgresError if the server, tenant or user has too many."""
-        client = connection.client
+        client = runner.client
         with self._lock:
             owners = [other.client.owner for other in self._logged_in.values()]
             for owner, count, limit in (
@@ -120,10 +125,22 @@ class PostgresServer:
                 if count >= limit:
                     reason = f"this {owner} has reached the limit of {limit} connections; close one, or raise the limit"
                     raise PostgresError(SqlState.TOO_MANY_CONNECTIONS, reason)
-            self._logged_in[channel] = connection
+            self._logged_in[channel] = runner
         channel.deadline_s = None
 
     def _cancel(self, key: bytes) -> None:
-        for connection in self._logged_in.copy().values():
-            if secrets.compare_digest(connection.key, key):
-                connection.cancelled.set()
+        for runner in self._runners():
+            if secrets.compare_digest(runner.key, key):
+                runner.cancelled.set()
+
+    def _runners(self) -> list[JobRunner]:
+        with self._lock:
+            return list(self._logged_in.values())
+
+    def _with_alpn(self, tls: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
+        """Return the current TLS context with PostgreSQL's ALPN name. It is set once, before handshakes read it."""
+        with self._lock:
+            if (context := tls()) is not self._alpn_context:
+                context.set_alpn_protocols([ALPN_PROTOCOL])
+                self._alpn_context = context
+        return context

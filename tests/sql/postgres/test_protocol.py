@@ -1,10 +1,8 @@
 """Checks logins, sessions and limits of the PostgreSQL port, with a backend that runs no SQL."""
 
-import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
-from urllib.parse import urlsplit
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
@@ -13,24 +11,23 @@ from psycopg.pq import TransactionStatus
 
 from moldau.client.errors import LoginFailed
 from moldau.sql.errors import QueryCancelled, QueryError
-from moldau.sql.postgres.backend import Rows
+from moldau.sql.postgres.backend import Rows, SessionRequests
 from moldau.sql.postgres.protocol.messages import message
 from moldau.sql.postgres.protocol.statements import split_statements
+from tests.support.postgres_messages import STARTUP, SYNC, bind, exchange, execute, parse, raw_client, responses, send
 from tests.support.postgres_port import serving
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
-STARTUP = message(b"", 3 << 16, "user", "ada", "")
-SYNC = message(b"S")
-
 
 class FakeBackend:
-    """Returns the rows 1, 2 and 3 for each query. The queries `fail`, `wait` and `large` do what their names say."""
+    """Returns the rows 1, 2 and 3 for each query. The queries `fail`, `wait`, `large` and `wide` are special."""
 
     def __init__(self):
         self.password = ""
         self.column = ("n", "INTEGER")
         self.warnings = []
+        self.requests = None
         self.logins, self.jobs, self.cancelled = [], [], []
 
     def needs_password(self):
@@ -58,7 +55,16 @@ class FakeBackend:
             raise QueryCancelled("cancelled")
         repeats = 500_000 if job.text == "large" else 1
         rows = b"".join(message(b"D", b"\0\1", 1, digit) for digit in (b"1", b"2", b"3")) * repeats
-        return Rows([self.column[0]], [self.column[1]], 3 * repeats, memoryview(rows), warnings=self.warnings)
+        if job.text == "wide":
+            rows = message(b"D", b"\0\1", 100_000, bytes(100_000)) * 300
+        return Rows(
+            [self.column[0]],
+            [self.column[1]],
+            3 * repeats,
+            memoryview(rows),
+            warnings=self.warnings,
+            requests=self.requests,
+        )
 
 
 @pytest.fixture
@@ -80,43 +86,6 @@ def client(url):
 
 def connect(url, **options):
     return closing(psycopg.connect(url, autocommit=True, **options))
-
-
-@contextmanager
-def raw_client(url, *, logs_in=True):
-    with socket.create_connection(("127.0.0.1", urlsplit(url).port), 30) as tcp, tcp.makefile("rwb") as stream:
-        if logs_in:
-            exchange(stream, STARTUP)
-        yield stream
-
-
-def send(stream, *messages):
-    stream.write(b"".join(messages))
-    stream.flush()
-
-
-def exchange(stream, *messages):
-    """Send messages, and return the letters of the responses up to ReadyForQuery. An error appears as its SQLSTATE."""
-    send(stream, *messages)
-    letters = []
-    while kind := stream.read(1):
-        content = stream.read(int.from_bytes(stream.read(4)) - 4)
-        if kind == b"Z":
-            break
-        letters.append(content.partition(b"\0C")[2][:5] if kind == b"E" else kind)
-    return b" ".join(letters).decode()
-
-
-def parse(text, name=""):
-    return message(b"P", name, text, bytes(2))
-
-
-def bind(portal="", statement=""):
-    return message(b"B", portal, statement, bytes(6))
-
-
-def execute(portal="", rows_max=0):
-    return message(b"E", portal, rows_max)
 
 
 @pytest.mark.parametrize(
@@ -186,8 +155,16 @@ def test_settings_follow_transactions(client, backend, statements, zone):
         ("-- nothing", "I"),
         ("query; BEGIN; fail; query", "T D D D C C 42601"),
         ("/* why */ INSERT INTO t VALUES (1)", "25006"),
-        ("COPY t TO STDOUT", "0A000"),
-        ("SET ROLE admin", "42704"),
+        ("COPY t FROM STDIN", "25006"),
+        ("COPY (DELETE FROM t) TO STDOUT", "25006"),
+        ("COPY t TO 'rows.csv'", "42501"),
+        ("COPY (query TO STDOUT", "42601"),
+        ("COPY t TO STDOUT ENCODING 'latin1'", "0A000"),
+        ("PREPARE a AS query", "0A000"),
+        ("SET moldau.dialect = mysql", "22023"),
+        ("SET moldau.dialekt = postgres", "42704"),
+        ("BEGIN; DECLARE a CURSOR FOR FETCH a", "C 42601"),
+        ("SET ROLE admin", "42501"),
         ("SET", "42704"),
         ("SET DateStyle = German", "22023"),
         ("SET TIME ZONE 'Mars'", "22023"),
@@ -315,9 +292,12 @@ def test_logins_are_limited_in_number_and_time(backend):
         assert silent.read() == b""
 
 
-def test_a_large_message_is_rejected_before_it_is_read(url):
+def test_a_large_message_is_skipped_unless_its_length_is_impossible(url):
     with raw_client(url) as stream:
-        assert exchange(stream, b"Q", (5001).to_bytes(4)) == "08P01"
+        assert exchange(stream, message(b"Q", "q" * 300_000)) == "54000"
+        assert exchange(stream, parse("q" * 5000), bind(), execute(), SYNC) == "54000"
+        assert exchange(stream, message(b"Q", "query")) == "T D D D C"
+        assert exchange(stream, b"Q", (1 << 31).to_bytes(4)) == "08P01"
     with raw_client(url, logs_in=False) as stream:
         assert exchange(stream, b"GET ") == "08P01"
 
@@ -331,6 +311,78 @@ def test_statements_and_portals_are_limited_in_number_and_size(url):
         assert exchange(stream, parse("large"), *portals, SYNC) == "1 2 2 D s 54000"
 
 
-def test_the_error_for_copy_names_an_alternative(client):
-    with pytest.raises(errors.FeatureNotSupported, match="psql --csv"):
-        client.execute("COPY t TO STDOUT")
+def test_copy_of_a_table_selects_its_columns(url, backend):
+    with raw_client(url) as stream:
+        exchange(stream, message(b"Q", 'COPY BINARY public."a ""b" (c, "D") TO STDOUT'))
+    assert backend.jobs[0].text == 'SELECT c, "D" FROM public."a ""b"'
+    assert backend.jobs[0].copy.format == "binary"
+
+
+def test_parse_takes_a_job_only_for_a_new_query_that_is_not_run(url, backend):
+    with raw_client(url) as stream:
+        assert exchange(stream, parse("first"), bind(), execute(), SYNC) == "1 2 D D D C"
+        assert exchange(stream, parse("first"), parse("second"), parse("second"), SYNC) == "1 1 1"
+        assert [job.text for job in backend.jobs] == ["first", "second"]
+        assert exchange(stream, parse("fail", "a"), SYNC) == "42601"
+        assert exchange(stream, bind("", "a"), SYNC) == "26000"
+
+
+def test_a_cursor_that_has_moved_keeps_its_format(url):
+    with raw_client(url) as stream:
+        assert exchange(stream, message(b"Q", "BEGIN; DECLARE a CURSOR FOR query; FETCH a")) == "C C T D C"
+        assert exchange(stream, parse("FETCH a"), bind(formats=[1]), execute(), SYNC) == "1 2 0A000"
+
+
+def test_function_calls_and_stray_copy_data_leave_the_connection_open(url):
+    with raw_client(url) as stream:
+        assert exchange(stream, message(b"F", 1, bytes(6))) == "0A000"
+        assert exchange(stream, message(b"d", "1"), message(b"c"), message(b"Q", "query")) == "T D D D C"
+
+
+def test_only_a_request_for_replication_is_rejected(url):
+    with connect(url, replication="false"), pytest.raises(psycopg.OperationalError, match="replication is not"):
+        connect(url, replication="database")
+
+
+def test_custom_settings_are_limited(client):
+    client.execute(";".join(f"SET app.n{number} = 1" for number in range(100)))
+    with pytest.raises(errors.ProgramLimitExceeded):
+        client.execute("SET app.more = 1")
+
+
+def test_a_cancel_request_stops_the_sending_of_rows(url):
+    with raw_client(url, logs_in=False) as stream, raw_client(url, logs_in=False) as canceller:
+        key = dict(responses(stream, STARTUP))[b"K"]
+        assert next(responses(stream, message(b"Q", "wide")))[0] == b"T"
+        exchange(canceller, message(b"", 80877102, key))
+        assert exchange(stream).endswith("D 57014")
+        assert exchange(stream, message(b"Q", "query")) == "T D D D C"
+
+
+@pytest.mark.parametrize("options", [{"sslmode": "disable"}, {"sslmode": "require", "sslnegotiation": "direct"}])
+def test_a_shutdown_gives_its_reason_with_and_without_direct_tls(backend, tmp_path, options):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(Site(tmp_path).broker)
+    with serving(backend, context) as url:
+        client = psycopg.connect(url, autocommit=True, **options)
+    with closing(client), pytest.raises(errors.AdminShutdown, match="shutting down"):
+        client.execute("query")
+
+
+def test_a_shutdown_does_not_wait_for_a_client_that_does_not_read(backend, monkeypatch):
+    monkeypatch.setattr("moldau.sql.postgres.protocol.channel._END_TIMEOUT_S", 0)
+    with ExitStack() as clients, serving(backend) as url:
+        stream = clients.enter_context(raw_client(url))
+        send(stream, message(b"Q", "wide"))
+        assert stream.read(1) == b"T"
+
+
+def test_a_query_sees_and_ends_only_the_sessions_of_its_user(url, backend, client):
+    with connect(url) as own, connect(url, user="bob") as foreign:
+        backend.requests = SessionRequests(terminated_pids={own.info.backend_pid, foreign.info.backend_pid})
+        client.execute("pg_terminate_backend")
+        backend.requests = None
+        assert [activity.usename for activity in backend.jobs[0].sessions.activities] == ["ada", "ada"]
+        assert foreign.execute("query").fetchone() == (1,)
+        with pytest.raises(errors.AdminShutdown):
+            own.execute("query")

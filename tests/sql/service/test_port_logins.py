@@ -70,11 +70,15 @@ def query(site, tmp_path_factory):
 
     def query(user, text, **options):
         with psycopg.connect(f"{project.addresses['sql']}/moldau", user=user, **defaults | options) as client:
+            if text.startswith("COPY"):
+                with client.cursor().copy(text) as copy:
+                    return list(copy.rows())
             return client.execute(text).fetchall()
 
     with project.cleaned_up():
         project.start("--without", "console")
         assert f"ready: SQL {project.addresses['sql']}" in project.output
+        assert '`dialect = "postgres"`' in project.output
         yield query
         assert project.stop() == 0
         assert "Traceback" not in project.output
@@ -97,6 +101,16 @@ def test_the_consoles_masks_apply(query):
     assert query("red/admin", "SELECT shop, email FROM orders") == [("red", "•••")]
     assert query("red/admin", "FROM orders WHERE email LIKE 'ann%'") == []
     assert "example" not in str(query("red/admin", "FROM records('orders')"))
+
+
+def test_rights_masks_and_limits_apply_to_copy(query):
+    assert query("red/admin", "COPY orders TO STDOUT") == [("red", "•••")]
+    with pytest.raises(psycopg.errors.UndefinedTable):
+        query("blue/admin", 'COPY "red.orders" TO STDOUT')
+    with pytest.raises(psycopg.ProgrammingError, match="orders"):
+        query("red/nobody", "COPY orders TO STDOUT")
+    with pytest.raises(psycopg.errors.ProgramLimitExceeded, match="--max-rows"):
+        query("red/admin", "COPY (FROM range(1001)) TO STDOUT")
 
 
 def test_a_user_reads_a_view_only_while_an_acl_allows_it(query, site):

@@ -16,8 +16,13 @@ class SqlState(StrEnum):
     WARNING = "01000"
     PROTOCOL_VIOLATION = "08P01"
     NOT_SUPPORTED = "0A000"
+    TOO_MANY_ROWS = "21000"
     INVALID_DATA = "22000"
     OUT_OF_RANGE = "22003"
+    INVALID_TIME = "22007"
+    TIME_OUT_OF_RANGE = "22008"
+    DIVISION_BY_ZERO = "22012"
+    INVALID_PATTERN = "2201B"
     INVALID_SETTING = "22023"
     INVALID_TEXT = "22P02"
     READ_ONLY = "25006"
@@ -32,8 +37,10 @@ class SqlState(StrEnum):
     INVALID_QUERY = "42000"
     NOT_AUTHORIZED = "42501"
     SYNTAX_ERROR = "42601"
+    AMBIGUOUS_COLUMN = "42702"
     UNKNOWN_COLUMN = "42703"
     UNKNOWN_SETTING = "42704"
+    INVALID_GROUPING = "42803"
     UNKNOWN_FUNCTION = "42883"
     UNKNOWN_TABLE = "42P01"
     DUPLICATE_CURSOR = "42P03"
@@ -41,13 +48,14 @@ class SqlState(StrEnum):
     TOO_MANY_CONNECTIONS = "53300"
     LIMIT_EXCEEDED = "54000"
     CANCELLED = "57014"
+    TERMINATED = "57P01"
     SYSTEM_ERROR = "58000"
 
 
 class PostgresError(MoldauError):
     """A client's message is rejected with a specific SQLSTATE."""
 
-    def __init__(self, state: SqlState, message: str) -> None:
+    def __init__(self, state: str, message: str) -> None:
         super().__init__(message)
         self.state = state
 
@@ -56,6 +64,7 @@ class ResultTypeChanged(MoldauError):
     """A prepared statement has returned other columns than the client expects."""
 
 
+_KIND = r"(?i)([a-z ]+ Error: )?"  # DuckDB starts a message with the kind of error
 # A row has an error's class, a pattern for the start of its message, and its code. The first matching row applies.
 _STATES = (
     (LoginFailed, "", SqlState.INVALID_PASSWORD),
@@ -68,17 +77,30 @@ _STATES = (
     (QueryError, "topic .* does not exist|Catalog Error: Table with", SqlState.UNKNOWN_TABLE),
     (QueryError, "Binder Error: (Referenced column|.* a column named)", SqlState.UNKNOWN_COLUMN),
     (QueryError, r"Catalog Error: \w+ Function|Binder Error: No function", SqlState.UNKNOWN_FUNCTION),
+    (QueryError, "Binder Error: Referenced table", SqlState.UNKNOWN_TABLE),
+    (QueryError, "Binder Error: Ambiguous reference", SqlState.AMBIGUOUS_COLUMN),
+    (QueryError, "Binder Error: .*(in the GROUP BY clause|cannot contain aggregates)", SqlState.INVALID_GROUPING),
+    (QueryError, _KIND + "(unrecognized configuration parameter|Type with name)", SqlState.UNKNOWN_SETTING),
+    (QueryError, _KIND + "division by zero", SqlState.DIVISION_BY_ZERO),
+    (QueryError, _KIND + "more than one row returned", SqlState.TOO_MANY_ROWS),
+    (QueryError, _KIND + r"(missing [)\]]|invalid (escape sequence|perl operator))", SqlState.INVALID_PATTERN),
+    (QueryError, _KIND + r"\w+ field value out of range", SqlState.TIME_OUT_OF_RANGE),
+    (QueryError, _KIND + r"invalid \w+ field format", SqlState.INVALID_TIME),
+    (QueryError, "Conversion Error: .* out of range", SqlState.OUT_OF_RANGE),
     (QueryError, "Conversion Error", SqlState.INVALID_TEXT),
     (QueryError, "Out of Range Error", SqlState.OUT_OF_RANGE),
+    (QueryError, "Not implemented Error|.* not support", SqlState.NOT_SUPPORTED),
     (QueryError, "Invalid Input Error", SqlState.INVALID_DATA),
     (QueryError, "only a single query", SqlState.READ_ONLY),
     (QueryError, "", SqlState.INVALID_QUERY),
 )
 
 
-def sql_state(error: MoldauError) -> SqlState:
+def sql_state(error: MoldauError) -> str:
     """Return the code with which an error is sent to the client."""
     if isinstance(error, PostgresError):
         return error.state
+    if marked := re.match(r".*\[SQLSTATE ([0-9A-Z]{5})\]", str(error)):  # SQL's error() can only pass on a text
+        return marked[1]
     states = (state for kind, start, state in _STATES if isinstance(error, kind) and re.match(start, str(error)))
     return next(states, SqlState.SYSTEM_ERROR)

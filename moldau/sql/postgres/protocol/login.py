@@ -11,10 +11,11 @@ from moldau.sql.postgres.backend import Backend
 from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 from moldau.sql.postgres.protocol.messages import Fields, message
-from moldau.sql.postgres.protocol.settings import checked_value
+from moldau.sql.postgres.protocol.settings import BOOLEANS, checked_value
 from moldau.sql.service.logins import QueryLogin
 
 CANCEL_REQUEST, _SSL_REQUEST, _GSS_REQUEST = 80877102, 80877103, 80877104
+ALPN_PROTOCOL = "postgresql"
 _VERSION_3_0 = 3 << 16
 _MESSAGE_BYTES_MAX = 10_000
 
@@ -36,12 +37,17 @@ class Client(NamedTuple):
 def negotiate_encryption(channel: Channel, tls: Callable[[], ssl.SSLContext] | None) -> tuple[int, Fields]:
     """Respond to the client's requests for encryption. Return the code and the other fields of its next message."""
     unused = {_SSL_REQUEST, _GSS_REQUEST}
+    if channel.starts_with_tls():
+        if tls is None:
+            raise ConnectionError("the client has started TLS, but the port has no certificate")
+        if channel.start_tls(tls()) != ALPN_PROTOCOL:
+            raise PostgresError(SqlState.PROTOCOL_VIOLATION, f'direct TLS needs the ALPN protocol "{ALPN_PROTOCOL}"')
     while True:
         fields = channel.receive_fields(_MESSAGE_BYTES_MAX)
         if (code := fields.integer()) not in unused:
             return code, fields
         unused.remove(code)
-        context = tls() if tls and code == _SSL_REQUEST else None
+        context = tls() if tls and code == _SSL_REQUEST and not channel.is_encrypted else None
         channel.send(b"S" if context else b"N")
         channel.flush()
         if context:
@@ -60,9 +66,13 @@ def log_in(channel: Channel, version: int, startup: Fields, backend: Backend, de
     login = backend.log_in(user, _ask_password(channel) if backend.needs_password() else "")
     if (database := parameters.pop("database", "")) not in ("", "moldau"):
         raise PostgresError(SqlState.UNKNOWN_DATABASE, f'database "{database}" does not exist; connect to "moldau"')
+    if BOOLEANS.get(parameters.pop("replication", "false").lower(), True):
+        raise PostgresError(SqlState.NOT_SUPPORTED, "replication is not supported; read the topics with a consumer")
     chosen = _parse_options(parameters.pop("options", ""))
     chosen |= {name.lower(): value for name, value in parameters.items() if name not in extensions}
-    settings = defaults | {name: checked_value(name, value) for name, value in chosen.items()}
+    settings = defaults | {"session_authorization": user}
+    for name, value in chosen.items():
+        settings[name] = checked_value(name, value, settings)
     return Client(user, login, settings, backend.tenant_of(login))
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TypeVar
 
 from moldau.sql.postgres.backend import Rows
 from moldau.sql.postgres.protocol.errors import PostgresError, ResultTypeChanged, SqlState
 from moldau.sql.postgres.protocol.limits import PortLimits
+from moldau.sql.postgres.protocol.statements import highest_parameter, leading_words
 from moldau.sql.postgres.types import postgres_type
 
 _OBJECT_BYTES = 100  # an estimate of Python's memory for one parameter or column, without its content
@@ -26,6 +28,21 @@ class Statement:
     def size(self) -> int:
         columns = sum(_OBJECT_BYTES + len(name) + len(kind) for name, kind in self.described)
         return len(self.text) + _OBJECT_BYTES * len(self.parameter_oids) + columns
+
+    @cached_property
+    def verb(self) -> str:
+        """The statement's first word in lower case, or "" if the statement is empty."""
+        return "".join(leading_words(self.text, 1))
+
+    @cached_property
+    def _highest_parameter(self) -> int:
+        return 0 if self.verb == "prepare" else highest_parameter(self.text)
+
+    def check_parameter_count(self, count: int) -> None:
+        """Raise PostgresError unless the statement has this many parameters."""
+        if count != (needed := max(len(self.parameter_oids), self._highest_parameter)):
+            reason = f"bind message supplies {count} parameters, but the statement requires {needed}"
+            raise PostgresError(SqlState.PROTOCOL_VIOLATION, reason)
 
     def check_columns(self, rows: Rows) -> None:
         """Raise ResultTypeChanged if the client would misread these rows, because it expects other columns."""
@@ -51,6 +68,9 @@ class Portal:
         rows: The rows that have not been sent yet, or None if the statement has not run.
         tag: The text of CommandComplete, with {} for the number of rows.
         is_held: Whether the portal stays open after its transaction.
+        is_binary_cursor: Whether it was declared with BINARY.
+        row_formats: The format codes in which `rows` is encoded.
+        row_count: The number of rows in the whole result.
     """
 
     statement: Statement
@@ -59,6 +79,9 @@ class Portal:
     rows: Rows | None = None
     tag: str = "SELECT {}"
     is_held: bool = False
+    is_binary_cursor: bool = False
+    row_formats: Sequence[int] = ()
+    row_count: int = 0
 
     @property
     def size(self) -> int:

@@ -6,6 +6,7 @@ The server's process must not pass a client's text to DuckDB, so this module has
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from itertools import islice
 
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
@@ -14,10 +15,14 @@ from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 # not scanned again.
 _TOKEN = re.compile(
     r"""--[^\r\n]* | /\* | [eE]'(?:[^'\\]+|\\.|'')*'? | '(?:[^']+|'')*'? | "(?:[^"]+|"")*"?
-    | (\$(?!\d)\w*\$) .*? (?:\1|\Z) | -?\w[\w$.]* | \S""",
+    | (\$(?!\d)\w*\$) .*? (?:\1|\Z) | \$\d+ | -?\w[\w$.]* | \S""",
     re.DOTALL | re.VERBOSE,
 )
 _COMMENT_MARK = re.compile(r"/\*|\*/")
+_QUOTED = re.compile(r"""[eE]'(?:[^'\\]|\\.|'')*+'|'(?:[^']|'')*+'|"(?:[^"]|"")*+["]""", re.DOTALL)
+_ESCAPE = re.compile(rb"''|\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})|(.))", re.DOTALL)
+_CONTROL_CHARACTERS = bytes.maketrans(b"bfnrtv", b"\b\f\n\r\t\v")
+_PARAMETER = re.compile(r"\$\d{1,5}")
 _WORDS_MAX = 100
 
 
@@ -44,10 +49,48 @@ def _comment_end(text: str, start: int) -> int:
     raise PostgresError(SqlState.SYNTAX_ERROR, "a comment is not closed; add */")
 
 
-def leading_words(statement: str) -> list[str]:
-    """Return a statement's first tokens. Quoted tokens lose their quotes, and the others are in lower case."""
-    tokens = (token[0] for token in islice(_TOKEN.finditer(statement), _WORDS_MAX))
-    return [token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "'\"" else token.lower() for token in tokens]
+def tokens(statement: str) -> Iterator[re.Match[str]]:
+    """Yield the tokens of a statement that `split_statements` has returned."""
+    return _TOKEN.finditer(statement)
+
+
+def leading_words(statement: str, count: int = _WORDS_MAX) -> list[str]:
+    """Return the values of a statement's first tokens."""
+    return [token_value(token[0]) for token in islice(tokens(statement), count)]
+
+
+def token_value(token: str) -> str:
+    """Return the content of a quoted token, or any other token in lower case. Raise PostgresError if it is invalid."""
+    if dollar_quoted := re.fullmatch(r"(?s)(\$\w*\$)(.*)\1", token):
+        return dollar_quoted[2]
+    if not token.startswith(("'", '"', "e'", "E'")):
+        return token.lower()
+    if not _QUOTED.fullmatch(token):
+        raise PostgresError(SqlState.SYNTAX_ERROR, "a string or name is not closed; add its final quote")
+    if token[0] in "'\"":
+        return token[1:-1].replace(token[0] * 2, token[0])
+    try:
+        return _ESCAPE.sub(_unescaped, token[2:-1].encode()).decode()
+    except (ValueError, OverflowError):
+        raise PostgresError(SqlState.INVALID_DATA, f"the escapes in {token} are not valid UTF-8") from None
+
+
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    octal, hexadecimal, code_point, character = escape.groups()
+    if octal:
+        return int(octal, 8).to_bytes(1)
+    if hexadecimal:
+        return int(hexadecimal, 16).to_bytes(1)
+    if code_point:
+        return chr(int(code_point[1:], 16)).encode()
+    return character.translate(_CONTROL_CHARACTERS) if character else b"'"
+
+
+def highest_parameter(statement: str) -> int:
+    """Return the highest number of a parameter such as `$2`, or 0 if the statement has none."""
+    if "$" not in statement:
+        return 0
+    return max((int(token[0][1:]) for token in tokens(statement) if _PARAMETER.fullmatch(token[0])), default=0)
 
 
 def cursor_query(declaration: str) -> str:

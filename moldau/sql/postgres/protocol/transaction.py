@@ -37,7 +37,9 @@ class Transaction:
 
     def set(self, name: str, value: str | None, *, is_local: bool = False) -> None:
         """Change a setting, or reset it if `value` is None. A local change ends with the transaction."""
-        change = {name: checked_value(name, self._initial_settings.get(name, "") if value is None else value)}
+        if value is None:
+            value = self._initial_settings.get(name, "")
+        change = {name: checked_value(name, value, self.settings)}
         self.settings = self.settings | change
         if not is_local:
             self._settings_after_commit = self._settings_after_commit | change

@@ -37,6 +37,7 @@ _TEXT = {
     "bytea": r"'\x' || lower(hex({0}))",
     "float": r"if(isnan({0}), 'NaN', replace(regexp_replace({0}::VARCHAR, '\.0$', ''), 'inf', 'Infinity'))",
     "numeric": r"regexp_replace({0}::VARCHAR, '^(-?)\.', '\10.')",
+    "int2vector": "array_to_string({0}, ' ')",
     "interval": "replace({0}::VARCHAR, 'month', 'mon')",
     **dict.fromkeys(("date", "timestamp"), r"regexp_replace({0}::VARCHAR, ' \(BC\)(.*)', '\1 BC')"),
 }
@@ -45,6 +46,10 @@ _BINARY = {
     **dict.fromkeys(("bytea", "uuid"), "{0}::BLOB"),
     "numeric": "binary_numeric({0} ^@ '-', ltrim(split_part({0}, '.', 1), '-0'), split_part({0}, '.', 2))",
     "date": "bytes4(if(isinf({0}), if({0} = 'infinity', 2147483647, -2147483648), {0} - DATE '2000-01-01'))",
+    "oid": "{0}::UINTEGER::BIT::BLOB",
+    "int2vector": """bytes4(1) || bytes4(0) || bytes4(21) || bytes4(len({0})) || bytes4(0)
+        || joined([with_length(bytes2(item)) FOR item IN {0}])""",
+    "jsonb": "encode(chr(1) || {0}::VARCHAR)",  # the first byte is the format's version
     "time": "bytes8(epoch_us({0}))",
     "timestamp": """bytes8(if(isinf({0}), if({0} = 'infinity', 9223372036854775807, -9223372036854775808),
         epoch_us({0}) - epoch_us(DATE '2000-01-01')))""",
@@ -63,6 +68,14 @@ def data_rows(engine: duckdb.DuckDBPyConnection, result: Result, binary: Sequenc
 
     `binary` says for each column whether it is sent in the binary format. The engine must come from `open_converter`.
     """
+    for columns in encoded_columns(engine, result, binary):
+        yield messages(b"D", tuples(columns))
+
+
+def encoded_columns(
+    engine: duckdb.DuckDBPyConnection, result: Result, binary: Sequence[bool]
+) -> Iterator[list[pa.Array]]:
+    """Yield the columns of each batch of a result, with each value in PostgreSQL's text or binary format."""
     names = [f"c{index}" for index in range(len(binary))]
     expressions = ", ".join(map(_column_expression, names, result.types, binary))
     # Convert with Arrow alone if it can format all columns. Converting in DuckDB takes milliseconds, even for one row.
@@ -73,10 +86,19 @@ def data_rows(engine: duckdb.DuckDBPyConnection, result: Result, binary: Sequenc
         else:
             rows = engine.from_arrow(pa.table(batch.columns, names=names)).project(expressions).to_arrow_table()
         for encoded in rows.to_batches():
-            fields = [part for column in encoded.columns for part in (_lengths(column), column)]
-            content = pc.binary_join_element_wise(len(names).to_bytes(2), *fields, b"", null_handling="replace")
-            messages = pc.binary_join_element_wise(b"D", _lengths(content, extra=4), content, b"")
-            yield pc.binary_join(pa.ListArray.from_arrays([0, len(messages)], messages), b"")[0].as_py()
+            yield encoded.columns
+
+
+def tuples(columns: Sequence[pa.Array]) -> pa.Array:
+    """Join encoded columns into rows. A row has the number of its values, and then each value's length and bytes."""
+    fields = [part for column in columns for part in (_lengths(column), column)]
+    return pc.binary_join_element_wise(len(columns).to_bytes(2), *fields, b"", null_handling="replace")
+
+
+def messages(kind: bytes, contents: pa.Array) -> bytes:
+    """Return one message of this type for each of the contents."""
+    framed = pc.binary_join_element_wise(kind, _lengths(contents, extra=4), contents, b"")
+    return bytes(pc.binary_join(pa.ListArray.from_arrays([0, len(framed)], framed), b"")[0].as_py())
 
 
 def _has_plain_text(kind: pa.DataType) -> bool:
