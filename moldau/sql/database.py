@@ -18,13 +18,14 @@ import pyarrow as pa
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed, NotFound, Unreachable, UnsupportedApi
 from moldau.client.net.idle_links import IdleLinks
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
 from moldau.sql.declarations.script import Declarations
 from moldau.sql.errors import ClusterError, QueryError
-from moldau.sql.execution import DISABLED_OPTIMIZERS, SESSION_FUNCTIONS, Execution, own_tables, query_error
+from moldau.sql.execution import DISABLED_OPTIMIZERS, SESSION_FUNCTIONS, Execution, Translator, own_tables, query_error
 from moldau.sql.limits import Limits
 from moldau.sql.report import Progress
 from moldau.sql.result import Result, no_rows
@@ -78,7 +79,7 @@ class Database:
         mask_of = masks or (lambda _topic: None)
         self._topics = TopicTables(self.connection, mask_of, is_strict=views_as_tables, feeds_dir=feeds_dir)
         by_name = Reading.TABLE if views_as_tables else Reading.NAME
-        self._catalog = Catalog(self.connection, partial(self._topics.open, by_name))
+        self._catalog = Catalog(self.connection, partial(self._topics.open, by_name), self._topics.open_schema)
         self._definitions: list[str] = []
         self._run: QueryRun | None = None
         self._snapshots: Snapshots | None = None
@@ -126,19 +127,27 @@ class Database:
             QueryCancelled: `cancel` was called, or the time limit was reached.
             ClusterError: The cluster cannot be reached, or has rejected the login or a request.
         """
-        with _cluster_errors(), self._running(text) as run:
-            values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
-            for source in (run.text, *self.declarations.texts, *values):
-                if isinstance(source, str):
-                    run.snapshots.expect(source)
+        values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
+        with _cluster_errors(), self._running(text, values) as run:
             result = no_rows()
             for statement in self._allowed_statements(text):
                 result = self._execute(run, statement, parameters if statement.has_parameters else None)
-        result.unreadable, result.warnings = run.unreadable_counts(), run.warnings()
-        result.records_read, result.is_incomplete = run.progress.records, run.is_incomplete
-        for warning in result.warnings:
-            self._on_warning(warning)
-        return result
+        return self._with_report(run, result)
+
+    def query_translated(self, text: str, values: Iterable[Any], translate: Translator) -> Result:
+        """Run one query that is written in another dialect. For internal use.
+
+        Args:
+            text: The query as the user wrote it.
+            values: The values of its parameters, which may name topics.
+            translate: Returns the query in DuckDB's dialect. It must ensure that the query is read-only.
+
+        Returns:
+            The rows.
+        """
+        with _cluster_errors(), self._running(text, values) as run:
+            result = Execution(run, self._catalog, Statement(text, "SELECT", False), None, translate).result()
+        return self._with_report(run, result)
 
     @contextmanager
     def snapshot(self, text: str = "") -> Iterator[None]:
@@ -178,6 +187,11 @@ class Database:
         """Return the columns, key and program of each materialized view, by the name of its topic."""
         with _cluster_errors(), self._busy:
             return self._topics.views()
+
+    def captured_tables(self) -> dict[tuple[str, str], TableDeclaration]:
+        """Return the columns, key and topic of each captured table, by its schema and name."""
+        with _cluster_errors(), self._busy:
+            return self._topics.captured_tables()
 
     def column_names(self, table: str) -> list[str]:
         """Look up a table's columns quickly, from a sample of its records.
@@ -252,8 +266,18 @@ class Database:
             self._definitions.append(statement.text)
         return result
 
+    def _with_report(self, run: QueryRun, result: Result) -> Result:
+        """Add the warnings and counts of a finished query to its result."""
+        result.unreadable = run.unreadable_counts()
+        result.warnings = run.warnings()
+        result.records_read = run.progress.records
+        result.is_incomplete = run.is_incomplete
+        for warning in result.warnings:
+            self._on_warning(warning)
+        return result
+
     @contextmanager
-    def _running(self, text: str) -> Iterator[QueryRun]:
+    def _running(self, text: str, values: Iterable[Any]) -> Iterator[QueryRun]:
         """Provide the state of one query, enforce its time limit, and turn DuckDB's errors into QueryError."""
         with self._busy:
             while self._pending_locks:
@@ -265,6 +289,9 @@ class Database:
             )
             if self._snapshots is not None:
                 run.snapshots = self._snapshots
+            for source in (run.text, *self.declarations.texts, *values):
+                if isinstance(source, str):
+                    run.snapshots.expect(source)
             ended = threading.Event()
             watcher = threading.Thread(target=self._watch, args=(run, ended), name="sql-watcher", daemon=True)
             watcher.start()

@@ -16,12 +16,13 @@ so that a query that works over a topic also works over a view with the same rec
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Hashable
 from contextlib import ExitStack
-from typing import Any
+from typing import Any, NamedTuple
 
 import duckdb
 
-from moldau.sql.arrow_source import registered
+from moldau.sql.arrow_source import registered, registered_schema
 from moldau.sql.catalog import Catalog
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.result import Result, no_rows, result_of
@@ -38,6 +39,7 @@ DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
 SESSION_FUNCTIONS = ("user", "current_user", "session_user", "current_role")
 
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")
+_MISSING_SCHEMA = re.compile(r'Catalog Error: Table with name "(.+)\.(.+)" does not exist because schema "\1" does')
 _DOTTED_NAME = re.compile(r'"([\w-]*\.[\w.-]*)"')
 _UNQUOTED_NAME = re.compile(r"(?i)\b(?:FROM|JOIN|DESCRIBE|SUMMARIZE)\s+(\w+[.-][\w.-]+)")
 _DESCRIBES = re.compile(r"(?i)(^|\()(\s|--.*\n)*(DESCRIBE|DESC|SHOW)\s+[\w\"(]")
@@ -56,16 +58,29 @@ _OF_TYPES = re.compile(
 )
 
 
+class Translated(NamedTuple):
+    """A query in DuckDB's dialect, and whether it reads members of a view's JSON that must be compared by value."""
+
+    text: str
+    reads_json_members: bool
+
+
+# Translates a query while its tables are registered. The argument changes whenever their columns do.
+Translator = Callable[[Hashable], Translated]
+
+
 class Execution:
     """Runs one statement, and retries it after opening a missing table or widening its columns."""
 
-    def __init__(self, run: QueryRun, catalog: Catalog, statement: Statement, parameters: Any) -> None:
+    def __init__(self, run: QueryRun, catalog: Catalog, statement: Statement, parameters: Any, translate: Translator | None = None) -> None:
         self._run = run
         self._catalog = catalog
         self._text = statement.text
         self._kind = statement.kind
         self._parameters = parameters
+        self._translate = translate
         self._tables: dict[str, ScannedTable] = {}
+        self._schemas: dict[str, dict[str, ScannedTable]] = {}  # the captured tables, by prefix and name
         self._declared_types_error = ""  # the error that made the statement switch to inferred types
 
     def result(self) -> Result:
@@ -100,24 +115,36 @@ class Execution:
         with ExitStack() as stack:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
+            for schema, tables in self._schemas.items():
+                stack.enter_context(registered_schema(self._run.engine, schema, tables))
             stack.enter_context(self._run.stopped_by_interrupt())
-            text = self._text_for_views()
+            text = self._translation(self._translate) if self._translate else self._text_for_views(self._text)
             if self._omits_scans(text) and self._search():
                 raise ColumnsChanged
             self._warn()
             relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(text, params=self._parameters)
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 
-    def _text_for_views(self) -> str:
+    def _translation(self, translate: Translator) -> str:
+        """Return the statement in DuckDB's dialect, for the current columns of the open tables."""
+        columns = tuple(
+            (schema, name, table.select, tuple(table.inference.bind() if table.inference else table.schema))
+            for schema, tables in {"": self._tables, **self._schemas}.items()
+            for name, table in tables.items()
+        )
+        text, reads_json_members = translate(columns)
+        return self._text_for_views(text) if reads_json_members else text
+
+    def _text_for_views(self, text: str) -> str:
         """Return the statement, rewritten to compare the JSON and the times in views by their values."""
         uses_json = any(table.uses_json for table in self._tables.values())
         if not uses_json and not any(table.compares_text_times for table in self._tables.values()):
-            return self._text
+            return text
         from moldau.sql.views.json_queries import warn_of_json_text, with_json_values  # only these queries need it
 
         if uses_json:
             warn_of_json_text(self._run, self._text)
-        return with_json_values(self._run, self._text, self._parameters)
+        return with_json_values(self._run, text, self._parameters)
 
     def _omits_scans(self, text: str) -> bool:
         """Return whether DuckDB has optimized away part of the plan.
@@ -155,6 +182,9 @@ class Execution:
         if (missing := _MISSING_TABLE.match(message)) and missing[1] not in self._tables:
             self._open(missing[1])
             return True
+        if (missing := _MISSING_SCHEMA.match(message)) and missing[1] not in self._schemas:
+            self._schemas[missing[1]] = self._catalog.open_schema(self._run, missing[1], missing[2])
+            return bool(self._schemas[missing[1]])
         if (cte := _CIRCULAR_CTE.match(message)) and cte[1] not in self._tables and self._catalog.has(cte[1]):
             self._open(cte[1])
             return True

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
+POSTGRES_PREFIX = "pg:"  # marks PostgreSQL's name of a type in a place that otherwise has DuckDB's name
+
 
 @dataclass(frozen=True)
 class PostgresType:
@@ -59,6 +61,8 @@ _SCALARS = (
     PostgresType(1186, "interval", "interval", "INTERVAL", 16, 1187),
     PostgresType(1700, "numeric", "numeric", "DECIMAL", -1, 1231),
     PostgresType(2950, "uuid", "uuid", "UUID", 16, 2951),
+    PostgresType(18, "char", '"char"', "VARCHAR", 1, 1002),
+    PostgresType(22, "int2vector", "int2vector", "SMALLINT[]", -1, 1006),
     PostgresType(19, "name", "name", "VARCHAR", 64, 1003),
     PostgresType(26, "oid", "oid", "BIGINT", 4, 1028),
     PostgresType(1042, "bpchar", "character", "VARCHAR", -1, 1014),
@@ -66,7 +70,12 @@ _SCALARS = (
     PostgresType(3802, "jsonb", "jsonb", "JSON", -1, 3807),
 )
 TYPES_BY_OID = {kind.oid: kind for scalar in _SCALARS for kind in (scalar, scalar.array())}
+_BY_POSTGRES_NAME = {
+    POSTGRES_PREFIX + (f"{kind.element.name}[]" if kind.element else kind.name): kind for kind in TYPES_BY_OID.values()
+}
 _BY_DUCKDB_TYPE = {kind.duckdb_type: kind for kind in reversed(_SCALARS)}
+# Catalog queries also have these types, which DuckDB lacks.
+_BY_DUCKDB_TYPE |= {"CHAR": TYPES_BY_OID[18], "INT2VECTOR": TYPES_BY_OID[22], "OID": TYPES_BY_OID[26]}
 # PostgreSQL lacks these types of DuckDB. Each is sent as the nearest type that PostgreSQL has.
 _SUBSTITUTES = {
     **dict.fromkeys(("TINYINT", "UTINYINT"), "SMALLINT"),
@@ -84,6 +93,8 @@ def postgres_type(duckdb_type: str) -> PostgresType:
 
     A list of scalars becomes an array. Other nested values become json, and unknown types become text.
     """
+    if duckdb_type in _BY_POSTGRES_NAME:
+        return _BY_POSTGRES_NAME[duckdb_type]
     if duckdb_type.endswith("]"):
         element = postgres_type(duckdb_type.rpartition("[")[0])
         return _BY_DUCKDB_TYPE["JSON"] if element.element or element.name == "json" else element.array()

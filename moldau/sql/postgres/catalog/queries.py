@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cached_property, lru_cache
 from importlib.resources import files
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import duckdb
 
@@ -14,8 +14,7 @@ from moldau import __version__
 from moldau.sql.database import Database
 from moldau.sql.errors import ClusterError, QueryCancelled, QueryError
 from moldau.sql.postgres.catalog.contents import CatalogContents
-from moldau.sql.postgres.catalog.parameter_types import type_probes
-from moldau.sql.postgres.catalog.rewriting import rewrite, uses_catalog
+from moldau.sql.postgres.catalog.rewriting import catalog_types, rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
 from moldau.sql.postgres.catalog.spellings import (
     array_operands,
@@ -27,6 +26,11 @@ from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
 from moldau.sql.syntax import parse, string_literal, unparse
 
+if TYPE_CHECKING:
+    from moldau.sql.postgres.dialect.queries import DialectQueries
+
+_POSTGRES_DEFAULTS = {"integer_division": "on", "default_null_order": "postgres"}
+_UNTRANSLATED = "this statement has syntax that only DuckDB knows, so its functions and operators give DuckDB's results"
 _TRANSLATIONS_MAX = 256
 _SESSION_MACROS = """
 SET allowed_configs = ['TimeZone', 'integer_division', 'default_null_order'];
@@ -81,6 +85,8 @@ class PostgresQueries:
 
     def query(self, text: str, parameters: Sequence[Any], settings: Mapping[str, str]) -> Result:
         """Run one query with the values of `$1`, `$2` and so on. The names of `settings` are in lower case."""
+        if self._is_for_dialect(text, settings):
+            return self._dialect.query(text, parameters, settings.get("timezone", "UTC"))
         query = self._prepare(text, settings)
         values = {str(number): value for number, value in enumerate(parameters, 1)}
         for name in query.array_parameters:
@@ -92,17 +98,25 @@ class PostgresQueries:
             warnings = self._catalog.load_columns(topics)
         result = self._database.query(query.text, _used(values, query.parameters))
         result.warnings += warnings
+        if query.uses_catalog:
+            result.types = catalog_types(result.types)
+        elif settings.get("moldau.dialect") == "postgres" and not text.lstrip().upper().startswith(("SHOW", "DESC")):
+            result.warnings.append(_UNTRANSLATED)
         return result
 
     def describe(self, text: str, parameter_types: Sequence[str | None], settings: Mapping[str, str]) -> Description:
         """Return a query's columns and parameter types. A type that is None or missing is inferred, or else VARCHAR."""
+        if self._is_for_dialect(text, settings):
+            return self._describe_in_dialect(text, parameter_types, settings)
         query = self._prepare(text, settings)
         types = {number: kind for number, kind in enumerate(parameter_types, 1) if kind}
-        if unknown := query.parameters - set(types):
-            for number, probe in type_probes(self._database.duckdb, query.text, unknown).items():
-                with _ignoring_invalid_query(), self._database.query(with_null_parameters(probe, types)) as result:
-                    types[number] = result.types[0]
+        if query.parameters - set(types):
+            from moldau.sql.postgres.catalog.inference import inferred_types  # slow to import
+
+            types = inferred_types(text, types, "duckdb", lambda probe: self.query(probe, (), settings))
         columns, column_types = self._columns(with_null_parameters(query.text, types), is_select=query.is_select)
+        if query.uses_catalog:
+            column_types = catalog_types(column_types)
         count = max([len(parameter_types), *query.parameters])
         return Description(columns, column_types, [types.get(number, "VARCHAR") for number in range(1, count + 1)])
 
@@ -111,8 +125,33 @@ class PostgresQueries:
         """The catalog tables. They are created on first use, because most sessions of a dashboard never read them."""
         return CatalogContents(self._database)
 
-    def _prepare(self, text: str, settings: Mapping[str, str]) -> _Translation:
-        """Apply a session's settings, translate its query, and refresh the catalog if the query reads it."""
+    @cached_property
+    def _dialect(self) -> DialectQueries:
+        from moldau.sql.postgres.dialect.queries import DialectQueries  # slow to import
+
+        return DialectQueries(self._database)
+
+    def _is_for_dialect(self, text: str, settings: Mapping[str, str]) -> bool:
+        """Return whether the postgres dialect translates a statement. If so, the settings have been applied."""
+        if settings.get("moldau.dialect") != "postgres":
+            return False
+        self._apply(settings)
+        # A query that is valid only in the dialect can fail here.
+        with suppress(QueryError, duckdb.Error):
+            if self._dialect.may_read_catalog(text) and self._translation(text, "on").uses_catalog:
+                return False
+        return self._dialect.translates(text)
+
+    def _describe_in_dialect(self, text: str, types: Sequence[str | None], settings: Mapping[str, str]) -> Description:
+        declared = dict.fromkeys(parameter_numbers(text)) | dict(enumerate(types, 1))
+        query = self._dialect.describe(text, declared, settings.get("timezone", "UTC"))
+        numbers = range(1, max(declared, default=0) + 1)
+        return Description(query.columns, query.types, [query.parameter_types.get(number, "VARCHAR") for number in numbers])
+
+    def _apply(self, settings: Mapping[str, str]) -> None:
+        """Give DuckDB a session's settings."""
+        if settings.get("moldau.dialect") == "postgres":
+            settings = {**settings, **_POSTGRES_DEFAULTS}
         try:
             if settings != self._settings:
                 engine = self._database.duckdb
@@ -121,7 +160,14 @@ class PostgresQueries:
                 engine.execute("SET default_null_order = ?", [settings.get("default_null_order", "nulls_last")])
                 engine.execute("SET VARIABLE settings = MAP(?, ?)", [list(settings), list(settings.values())])
                 self._settings = dict(settings)
-            query = self._translation(text, settings.get("integer_division"))
+        except duckdb.Error as error:
+            raise QueryError(str(error)) from None
+
+    def _prepare(self, text: str, settings: Mapping[str, str]) -> _Translation:
+        """Apply a session's settings, translate its query, and refresh the catalog if the query reads it."""
+        self._apply(settings)
+        try:
+            query = self._translation(text, self._settings.get("integer_division"))
             if query.uses_catalog:
                 self._catalog.refresh(settings)
         except duckdb.Error as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from moldau.sql.postgres.dialect.errors import mismatch, unsupported
+from moldau.sql.postgres.dialect.errors import invalid, mismatch, unsupported
 from moldau.sql.postgres.dialect.model import (
     INTEGERS,
     NUMERIC,
@@ -19,7 +19,9 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
-from moldau.sql.postgres.dialect.table import CASTS, RULES, Call, Rule
+from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Rule
+
+_EXPRESSION_CHARACTERS_MAX = 16 << 20
 
 
 class Context:
@@ -33,12 +35,6 @@ class Context:
     def __init__(self, zone: str) -> None:
         self.zone = zone
         self.parameter_types: dict[int, Type] = {}
-        self._variable_count = 0
-
-    def variable(self) -> str:
-        """Return a name that the translated query does not use yet."""
-        self._variable_count += 1
-        return f"pg_{self._variable_count}"
 
     def call(self, name: str, *arguments: Value) -> Value:
         """Translate a call of one of PostgreSQL's functions or operators."""
@@ -58,6 +54,7 @@ class Context:
             else:
                 arguments.append(self.cast(argument, polymorphic.get(parameter) or named_type(parameter)))
         result = (rule.rewrite or unchanged)(replace(call, arguments=tuple(arguments)))
+        _check_repetition(call, str(result))
         if isinstance(result, Value):
             return result, rule
         name = rule.result.removeprefix("setof ")
@@ -82,7 +79,12 @@ class Context:
         convert = CASTS.get((_cast_name(source), _cast_name(target)))
         if convert is None and "native" not in (source.name, target.name):
             raise unsupported(f"a cast from {source.name} to {target.name}")
-        result = convert(self, value, target) if convert else value.sql
+        if convert is None and source.name == "native":
+            return self._from_native(value, target)
+        try:
+            result = convert(self, value, target) if convert else value.sql
+        except ValueError as error:
+            raise invalid(str(error)) from None
         if isinstance(result, str):
             result = typed(result, target)
         if result.literal is None and (source == UNKNOWN or (source in INTEGERS and target in INTEGERS)):
@@ -102,6 +104,14 @@ class Context:
             literals = [value for value in values if value.type == UNKNOWN and value.literal is not None]
             kind = common_type(types + [self.cast(value, named_type(kind.name)).type for value in literals])
         return kind
+
+    def _from_native(self, value: Value, target: Type) -> Value:
+        """Translate a cast from a type that only DuckDB has."""
+        if target in STRINGS and value.type.duckdb.startswith(("STRUCT", "TUPLE")):
+            raise unsupported("the text of a row or struct", "use to_json")
+        if target in STRINGS and value.type.duckdb.endswith("]"):
+            raise unsupported("the text of a nested array", "use to_json")
+        return self.cast(typed(value, TEXT), target) if target == NUMERIC else typed(value, target)
 
     def _null(self, value: Value, target: Type) -> Value:
         """Give a type to NULL, or to a parameter whose value is not known yet."""
@@ -130,6 +140,15 @@ def unchanged(call: Call) -> str:
     if len(call.arguments) == 1:
         return f"{call.name} {call.arguments[0]}"
     return f"{call.arguments[0]} {call.name} {call.arguments[1]}"
+
+
+def _check_repetition(call: Call, sql: str) -> None:
+    """Reject a translation that repeats a random argument, or that has grown too large by repeating its arguments."""
+    if len(sql) > _EXPRESSION_CHARACTERS_MAX:
+        raise unsupported("such a large expression", "compute its parts in a subquery")
+    random_calls = len(VOLATILE.findall(call.aggregate("", *call.arguments)))
+    if 0 < random_calls < len(VOLATILE.findall(sql)):
+        raise unsupported(f"a random argument of {call.name}", "compute it in a subquery")
 
 
 def _cast_name(kind: Type) -> str:

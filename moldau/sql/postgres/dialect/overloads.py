@@ -15,7 +15,7 @@ _IMPLICIT = {
     for group in (NUMBERS, MOMENTS, STRINGS)
     for index, source in enumerate(group)
     for target in group[index + 1 :]
-}
+} | {("time", "interval")}
 
 
 def is_operator(name: str) -> bool:

@@ -20,9 +20,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.model import Type, Value
+from moldau.sql.syntax import string_literal
 
 if TYPE_CHECKING:
     from moldau.sql.postgres.dialect.context import Context
+
+VOLATILE = re.compile(r'"(?:random|gen_random_uuid|uuid\w*)"\(')
+_REPEATED_CHARACTERS_MAX = 500
 
 
 @dataclass(frozen=True)
@@ -101,7 +105,7 @@ def same(*signatures: str) -> None:
 
 def rewritten(signature: str, template: str) -> None:
     """Declare a translation by a template, in which `{0}` is the first argument."""
-    _add(signature, lambda call: template.format(*call.arguments))
+    _add(signature, lambda call: fill(template, *call.arguments))
 
 
 def rule(*signatures: str, columns: tuple[tuple[str, Type], ...] = ()) -> Callable[[_Rewrite], _Rewrite]:
@@ -136,6 +140,27 @@ def python_function(*parameters: str, result: str) -> Callable[[_Function], _Fun
         return function
 
     return register
+
+
+def fill(template: str, *values: Value | str) -> str:
+    """Put values into a template. A long or random value is evaluated only once, even if the template repeats it."""
+    repeated = [str(value) for index, value in enumerate(values) if template.count(f"{{{index}}}") > 1]
+    if not any(len(sql) > _REPEATED_CHARACTERS_MAX or VOLATILE.search(sql) for sql in repeated):
+        return template.format(*values)
+    fields = ", ".join(f"v{index} := {value}" for index, value in enumerate(values))
+    body = template.format(*(f"struct_extract(pg_values, 'v{index}')" for index in range(len(values))))
+    return f"list_transform([struct_pack({fields})], lambda pg_values: {body})[1]"
+
+
+def checked(failure: str, message: str, sql: str) -> str:
+    """Return an expression that fails with a message if the condition `failure` holds, and otherwise is `sql`."""
+    return f"CASE WHEN if({failure}, py_fail({string_literal(message)}), true) THEN {sql} END"
+
+
+@python_function("VARCHAR", result="BOOLEAN")
+def py_fail(message: str) -> bool:
+    """Fail the query. DuckDB's own `error` would keep a constant condition from being pushed down to the scan."""
+    raise ValueError(message)
 
 
 def _add(signature: str, rewrite: Rewrite | None, columns: tuple[tuple[str, Type], ...] = ()) -> None:

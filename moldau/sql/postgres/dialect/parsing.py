@@ -1,0 +1,145 @@
+"""Parses a query with sqlglot, in a way that keeps the names and arguments of its functions as they were written."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from textwrap import shorten
+from typing import Any, ClassVar
+
+from sqlglot import exp
+from sqlglot.dialects.postgres import Postgres
+from sqlglot.errors import ErrorLevel, ParseError, SqlglotError
+from sqlglot.parsers.postgres import PostgresParser
+from sqlglot.tokens import Token, TokenType
+
+from moldau.sql.errors import QueryError
+from moldau.sql.postgres.dialect.errors import USE_DUCKDB, unsupported
+
+LAMBDA = "lambda "
+
+_DIALECT = Postgres()
+_LOOKAHEAD = 5
+_QUERY_STARTS = ("SELECT", "WITH", "VALUES", "TABLE", "FROM", "(")
+_DUCKDB_CLAUSES = {("COLUMNS", "("), ("PIVOT", "("), ("UNPIVOT", "("), ("USING", "SAMPLE")}
+_INTERVAL_FIELDS = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
+# These functions have keywords between their arguments.
+_SPECIAL_SYNTAX = ("CAST", "TRY_CAST", "EXTRACT", "OVERLAY", "POSITION", "SUBSTRING", "TRIM")
+_JSON_OPERATORS = {
+    TokenType.ARROW: "->",
+    TokenType.DARROW: "->>",
+    TokenType.HASH_ARROW: "#>",
+    TokenType.DHASH_ARROW: "#>>",
+    TokenType.PLACEHOLDER: "?",
+}
+
+
+def _operator(symbol: str) -> Callable[..., exp.Operator]:
+    return lambda _parser, left, right: exp.Operator(this=left, operator=symbol, expression=right)
+
+
+class _Parser(PostgresParser):
+    FUNCTIONS: ClassVar[dict[str, Any]] = {}
+    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {name: PostgresParser.FUNCTION_PARSERS[name] for name in _SPECIAL_SYNTAX}
+    JSON_OPERATORS: ClassVar[dict[TokenType, Any]] = {token: _operator(symbol) for token, symbol in _JSON_OPERATORS.items()}
+    LAMBDAS: ClassVar[dict[TokenType, Any]] = {TokenType.FARROW: PostgresParser.LAMBDAS[TokenType.FARROW]}
+
+
+def tokenize(text: str) -> list[Token]:
+    """Split a query into tokens, or raise QueryError."""
+    try:
+        return _DIALECT.tokenize(text)
+    except SqlglotError as error:
+        raise QueryError(f"Parser Error: {error}") from None
+
+
+def is_duckdb_statement(tokens: list[Token]) -> bool:
+    """Return whether a statement is no query, or has a clause of DuckDB that the translation cannot follow."""
+    words = list(map(_word, tokens))
+    if not words or words[0] not in _QUERY_STARTS:
+        return True
+    for previous, word, following in zip(words, words[1:], words[2:], strict=False):
+        if (word, following) in _DUCKDB_CLAUSES and previous not in ("AS", "WITH", "RECURSIVE"):
+            return True
+    return False
+
+
+def parse(text: str, tokens: list[Token]) -> exp.Expr:
+    """Return the syntax tree of one query, or raise QueryError."""
+    try:
+        trees = [tree for tree in _Parser(dialect=_DIALECT).parse(_adapted(tokens), text) if tree]
+    except ParseError as error:
+        place = f' at or near "{error.errors[0]["highlight"]}"' if error.errors else ""
+        raise QueryError(f"Parser Error: syntax error{place}. {USE_DUCKDB}") from None
+    trees = [tree for tree in trees if not isinstance(tree, exp.Semicolon)]
+    if len(trees) != 1 or trees[0].find(exp.DML, exp.Into):
+        raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
+    return trees[0]
+
+
+def name_of(node: exp.Expr) -> str:
+    """Return an identifier as PostgreSQL reads it. Without quotes, its ASCII letters are in lower case."""
+    return node.name if node.args.get("quoted") else node.name.encode().lower().decode()
+
+
+def require_only(node: exp.Expr, *parts: str) -> None:
+    """Reject a node that has other parts than these, so that no clause is silently ignored."""
+    for part, content in node.args.items():
+        if content and part not in parts:
+            raise unsupported(f'"{part.strip("_")}" in {excerpt(node)}')
+
+
+def excerpt(node: exp.Expr) -> str:
+    """Return the start of a node's SQL, for an error message."""
+    return shorten(node.sql(_DIALECT, unsupported_level=ErrorLevel.IGNORE), 80)
+
+
+def _word(token: Token) -> str:
+    """Return a keyword, name or symbol in upper case. A string or quoted name gives only a quote."""
+    if token.token_type.name.endswith("STRING"):
+        return "'"
+    return '"' if token.token_type == TokenType.IDENTIFIER else token.text.upper()
+
+
+def _adapted(tokens: list[Token]) -> list[Token]:
+    """Replace the tokens that sqlglot would reject, or would read differently from PostgreSQL."""
+    words = [*map(_word, tokens), "", ""]
+    adapted: list[Token] = []
+    index = 0
+    while index < len(tokens):
+        count, replacement = _replacement(tokens[index : index + _LOOKAHEAD], words[index : index + _LOOKAHEAD])
+        adapted += replacement
+        index += count
+    return adapted
+
+
+def _replacement(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]]:
+    """Return how many of the first tokens are replaced, and their replacement."""
+    first = tokens[0]
+
+    def token(kind: TokenType, text: str) -> Token:
+        return Token(kind, text, first.line, first.col, first.start, first.end)
+
+    def enclosed(inner: list[Token]) -> list[Token]:
+        return [token(TokenType.L_PAREN, "("), *inner, token(TokenType.R_PAREN, ")")]
+
+    match words:
+        case [_, ".", *_] if first.text.lower() == "pg_catalog":
+            return 2, []
+        case ["INTERVAL", "'", following, *_] if following.removesuffix("S") not in _INTERVAL_FIELDS:
+            return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
+        case [_, "'", *_] if first.token_type in _Parser.TYPE_TOKENS and words[0] not in ("INTERVAL", "NULL"):
+            return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
+        case [_, "WITH" | "WITHOUT", "TIME", "ZONE", "'", *_]:
+            return 5, enclosed(tokens[:5])
+        case ["UNNEST", "(", *_]:
+            return 1, [token(TokenType.VAR, "unnest")]
+        case ["/", "/", *_]:
+            return 2, [token(TokenType.DIV, "//")]
+        case ["*", "*", *_]:
+            return 2, [token(TokenType.CARET, "^")]
+        # A lambda of DuckDB becomes a named argument, whose name lists the variables.
+        case ["LAMBDA", _, ":", *_] | ["LAMBDA", _, ",", _, ":", *_]:
+            end = words.index(":")
+            names = " ".join(variable.text.lower() for variable in tokens[1:end:2])
+            return end + 1, [token(TokenType.VAR, LAMBDA + names), token(TokenType.FARROW, "=>")]
+    return 1, [first]

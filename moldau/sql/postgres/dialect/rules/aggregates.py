@@ -1,0 +1,131 @@
+"""Translates aggregates and window functions."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from moldau.sql.postgres.dialect.context import unchanged
+from moldau.sql.postgres.dialect.errors import invalid, mismatch, unsupported
+from moldau.sql.postgres.dialect.model import (
+    DIGITS_MAX,
+    FLOAT8,
+    INT8,
+    INTERVAL,
+    NUMERIC,
+    Value,
+    numeric,
+    typed,
+)
+from moldau.sql.postgres.dialect.rules.intervals import interval_of, interval_parts
+from moldau.sql.postgres.dialect.rules.numerics import INEXACT, digits_of
+from moldau.sql.postgres.dialect.table import Call, checked, rule, same
+
+_EXACT = "int2|int4|int8|numeric"
+_SPREADS = ("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop")
+
+same("count() -> int8", "count(any) -> int8", "bool_and(bool) -> bool", "bool_or(bool) -> bool")
+same("sum(int2|int4) -> int8", "sum(float4|float8) -> $1", "avg(float4|float8) -> float8")
+same("row_number() -> int8", "rank() -> int8", "dense_rank() -> int8", "ntile(int4) -> int4")
+same("percent_rank() -> float8", "cume_dist() -> float8", "regr_count(float8, float8) -> int8")
+for _name in ("min", "max"):
+    same(f"{_name}({_EXACT}|float4|float8|text|date|time|timestamp|timestamptz|interval|anyarray) -> $1")
+for _name in ("bit_and", "bit_or", "bit_xor"):
+    same(f"{_name}(int2|int4|int8) -> $1")
+for _name in _SPREADS:
+    same(f"{_name}(float4|float8) -> float8")
+for _name in ("covar_pop", "covar_samp", "regr_avgx", "regr_avgy"):
+    same(f"{_name}(float8, float8) -> float8")
+for _name in ("first_value", "last_value", "lag", "lead", "any_value"):
+    same(f"{_name}(anyelement) -> anyelement")
+for _name in ("lag", "lead"):
+    same(f"{_name}(anyelement, int4) -> anyelement", f"{_name}(anyelement, int4, anyelement) -> anyelement")
+
+
+@rule("nth_value(anyelement, int4) -> anyelement")
+def _nth_value(call: Call) -> str:
+    if int(call.constant(1, "1")) < 1:
+        raise invalid("the position for nth_value must be greater than zero")
+    return unchanged(call)
+
+
+@rule("every(bool) -> bool")
+def _every(call: Call) -> str:
+    return call.aggregate("bool_and", *call.arguments)
+
+
+@rule(*(f"{name}(float8, float8) -> float8" for name in ("corr", "regr_slope", "regr_intercept", "regr_r2")))
+def _regression(call: Call) -> str:
+    """Return NULL for finite values that do not vary, where DuckDB returns NaN."""
+    is_undefined = f"NOT isfinite({unchanged(call)}) AND isfinite({call.aggregate('covar_pop', *call.arguments)})"
+    return f"if({is_undefined}, NULL, {unchanged(call)})"
+
+
+@rule("sum(int8|numeric) -> numeric", "sum(interval) -> interval")
+def _sum(call: Call) -> Value:
+    [value] = call.arguments
+    if value.type != INTERVAL:
+        return typed(call.aggregate("sum", value), numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
+    _reject_distinct(call)
+    return interval_of(*(call.aggregate("sum", part) for part in interval_parts(value)))
+
+
+@rule(f"avg({_EXACT}) -> numeric", "avg(interval) -> interval")
+def _average(call: Call) -> Value:
+    return call.context.call("/", _sum(call), Value(call.aggregate("count", *call.arguments), INT8))
+
+
+@rule(*(f"{name}({_EXACT}) -> numeric" for name in _SPREADS))
+def _spread(call: Call) -> Value:
+    _reject_distinct(call)
+    value = call.context.cast(call.arguments[0], NUMERIC)
+    square = call.context.call("*", value, value)
+    if square.type.scale < 2 * value.type.scale:  # rounded squares would cancel each other's digits
+        return typed(f"py_variance_of({call.aggregate('list', digits_of(value))}, '{call.name}')", INEXACT)
+    sums = [digits_of(_sum(replace(call, arguments=(term,)))) for term in (value, square)]
+    return typed(f"py_variance({call.aggregate('count', value)}, {', '.join(sums)}, '{call.name}')", INEXACT)
+
+
+@rule("string_agg(text, text) -> text")
+def _string_agg(call: Call) -> str:
+    value, separator = call.arguments
+    return call.aggregate("string_agg", value, f"coalesce({separator}, '')")
+
+
+@rule("percentile_cont(float8, float8) -> float8", "percentile_cont(float8[], float8) -> float8[]")
+@rule("percentile_cont(float8, interval) -> interval")
+@rule("percentile_disc(float8, anyelement) -> anyelement", "percentile_disc(float8[], anyelement) -> anyarray")
+def _percentile(call: Call) -> str:
+    """Pick from the sorted values. DuckDB's quantiles round their positions and interpolate differently."""
+    fractions, value = call.arguments
+    apply = call.context.call
+    if call.name == "percentile_disc":
+        picked = "pg_group.items[CAST(if(pg_fraction = 0, 1, ceil(pg_fraction * len(pg_group.items))) AS BIGINT)]"
+    else:
+        position = "(pg_fraction * (len(pg_group.items) - 1))"
+        low, high = (Value(f"pg_group.items[CAST({end}({position}) AS BIGINT) + 1]", value.type) for end in ("floor", "ceil"))
+        step = apply("*", apply("-", high, low), Value(f"({position} % 1)", FLOAT8))
+        picked = f"if({position} % 1 = 0, {low}, {apply('+', low, step)})"
+    picked = checked("pg_fraction NOT BETWEEN 0 AND 1", "a percentile must be between 0 and 1", picked)
+    group = f"struct_pack(items := {_sorted_values(call)}, fractions := {fractions if fractions.type.element else f'[{fractions}]'})"
+    results = f"if(len(pg_group.items) > 0, list_transform(pg_group.fractions, lambda pg_fraction: {picked}), NULL)"
+    return f"list_transform([{group}], lambda pg_group: {results})[1]{'' if fractions.type.element else '[1]'}"
+
+
+@rule("mode(anyelement) -> anyelement")
+def _mode(call: Call) -> str:
+    """Among equally frequent values, both databases return the one that they see first."""
+    return f"list_mode({_sorted_values(call)})" if call.order else unchanged(call)
+
+
+def _sorted_values(call: Call) -> str:
+    """Return the sorted list of the values in WITHIN GROUP, without NULL."""
+    if not call.order:
+        raise mismatch(f"{call.name} needs WITHIN GROUP (ORDER BY ...)")
+    values = replace(call, order="").aggregate("list", call.arguments[-1])
+    direction = call.order.split()[-3]  # the clause ends as in DESC NULLS FIRST
+    return f"list_sort(list_filter({values}, lambda pg_item: pg_item IS NOT NULL), '{direction}')"
+
+
+def _reject_distinct(call: Call) -> None:
+    if call.is_distinct:
+        raise unsupported(f"{call.name} with DISTINCT for this type", "use SELECT DISTINCT in a subquery")

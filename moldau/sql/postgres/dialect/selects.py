@@ -1,0 +1,264 @@
+"""Translates queries: SELECT, VALUES, set operations and WITH.
+
+Every name is resolved here by PostgreSQL's rules, and is written with its table, so DuckDB's own rules never decide.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from sqlglot import exp
+
+from moldau.sql.postgres.dialect.errors import mismatch, unsupported
+from moldau.sql.postgres.dialect.expressions import condition, resolved, translate
+from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, NULL, numeric
+from moldau.sql.postgres.dialect.names import UNNAMED, field_of, result_name
+from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
+from moldau.sql.postgres.dialect.predicates import comparable, unified
+from moldau.sql.postgres.dialect.scopes import (
+    Column,
+    Relation,
+    Scope,
+    distinct_names,
+    find_column,
+    references,
+    select_list,
+    stub_of,
+)
+from moldau.sql.postgres.dialect.sources import from_clause, renamed
+from moldau.sql.postgres.dialect.windows import direction, expanded_window
+from moldau.sql.tables import quoted
+
+_MODIFIERS = ("with_", "order", "limit", "offset")
+_SELECT_CLAUSES = ("expressions", "distinct", "from_", "joins", "where", "group", "having", "windows", "qualify")
+_GROUPINGS = {"rollup": "ROLLUP", "cube": "CUBE", "groupingsets": "GROUPING SETS", "tuple": ""}
+
+
+def translate_query(node: exp.Expr, outer: Scope) -> Relation:
+    """Translate a query. The names of its columns in DuckDB are those of `distinct_names`."""
+    scope = outer.inner()
+    prefix = _with(node.args["with_"], scope) if node.args.get("with_") else ""
+    match node:
+        case exp.Select():
+            query = _select(node, scope)
+        case exp.SetOperation():
+            query = _set_operation(node, scope)
+        case exp.Values():
+            query = _values(node, scope)
+        case exp.Subquery() | exp.Paren():
+            require_only(node, "this", "alias", *_MODIFIERS)
+            query = scope.query(node.this)
+            if any(map(node.args.get, _MODIFIERS)):
+                query = _projected(query, references("pg_rows", query.columns))
+        case _:
+            raise unsupported(excerpt(node))
+    return Relation(prefix + query.sql + _order(node, query.columns, scope) + _limit(node, scope), query.columns)
+
+
+def _select(node: exp.Select, scope: Scope) -> Relation:
+    require_only(node, *_SELECT_CLAUSES, *_MODIFIERS)
+    clauses = ""
+    if source := node.args.get("from_"):
+        clauses += f" FROM {from_clause(source.this, node.args.get('joins') or [], scope)}"
+    for window in node.args.get("windows") or ():
+        scope.windows[name_of(window.this)] = expanded_window(window, scope)
+    columns = scope.aliases
+    for item in node.expressions:
+        if isinstance(item, exp.Star | exp.Column) and item.is_star:
+            columns += _expanded_star(item, scope)
+        else:
+            value = translate(item.unalias(), scope)
+            columns.append(Column(result_name(item, scope), value))
+    if not columns:
+        if not isinstance(node.parent, exp.Exists):
+            raise unsupported("a query without columns", "select a constant")
+        columns.append(Column(UNNAMED, NULL))
+    for keyword in ("where", "group", "having", "qualify"):
+        if clause := node.args.get(keyword):
+            clauses += _group(clause, scope) if keyword == "group" else f" {keyword.upper()} {condition(clause.this, scope)}"
+    return Relation(f"SELECT {_distinct(node, scope)}{select_list(columns)}{clauses}", columns)
+
+
+def _expanded_star(item: exp.Expr, scope: Scope) -> Iterator[Column]:
+    """Yield the columns of `*`, `table.*` or `struct.*`, with DuckDB's EXCLUDE, REPLACE and RENAME."""
+    star = item
+    columns = scope.columns
+    if isinstance(item, exp.Column):
+        star = item.this
+        if source := scope.source(name_of(item.args["table"])):
+            columns = source.columns
+        else:
+            struct = translate(exp.column(item.args["table"], item.args.get("db")), scope)
+            fields = scope.describe(f"unnest({struct})", "")
+            columns = [Column(name, field_of(struct, name, scope)) for name, _ in fields]
+    require_only(star, "except_", "replace", "rename")
+    excluded = [translate(column, replace(scope, columns=columns)) for column in star.args.get("except_") or ()]
+    names = {translate(alias.this, scope): name_of(alias.args["alias"]) for alias in star.args.get("rename") or ()}
+    values = {
+        translate(exp.column(alias.alias), replace(scope, columns=columns)): translate(alias.unalias(), scope)
+        for alias in star.args.get("replace") or ()
+    }
+    for name, value in columns:
+        if value not in excluded:
+            yield Column(names.get(value, name), values.get(value, value))
+
+
+def _distinct(node: exp.Select, scope: Scope) -> str:
+    distinct = node.args.get("distinct")
+    if not distinct:
+        return ""
+    if keys := distinct.args.get("on"):
+        return f"DISTINCT ON ({', '.join(_sort_key(key, scope.aliases, scope) for key in keys.expressions)}) "
+    for column in scope.aliases:
+        comparable(column.value)
+    return "DISTINCT "
+
+
+def _group(node: exp.Expr, scope: Scope) -> str:
+    require_only(node, "expressions", "all")
+    if node.args.get("all") is False:
+        raise unsupported("GROUP BY DISTINCT", "list each grouping set once")
+    return f" GROUP BY {', '.join(_group_key(key, scope) for key in node.expressions) or 'ALL'}"
+
+
+def _group_key(node: exp.Expr, scope: Scope) -> str:
+    """Translate an item of GROUP BY. A name means an input column if there is one, and else a result column."""
+    if node.key in _GROUPINGS:
+        return f"{_GROUPINGS[node.key]} ({', '.join(_group_key(key, scope) for key in node.expressions)})"
+    bare = node.unnest()
+    if isinstance(bare, exp.Column) and find_column(scope.columns, name_of(bare.this)):
+        return comparable(translate(node, scope)).sql
+    return _sort_key(node, scope.aliases, scope)
+
+
+def _sort_key(node: exp.Expr, columns: list[Column], scope: Scope) -> str:
+    """Translate an item of ORDER BY. A number or the name of a result column means that column."""
+    bare = node.unnest()
+    if isinstance(bare, exp.Literal) and bare.is_int:
+        position = int(bare.name)
+        if not 1 <= position <= len(columns):
+            raise mismatch(f"the position {position} is not in the select list")
+        comparable(columns[position - 1].value)
+        return str(position)
+    if isinstance(bare, exp.Column) and not bare.table:
+        name = name_of(bare.this)
+        if name == "all" and not bare.this.args.get("quoted"):
+            return "ALL"
+        if (column := find_column(columns, name)) and (column.name == name or not scope.column(name)):
+            comparable(column.value)
+            return str(columns.index(column) + 1)
+    return comparable(translate(node, scope)).sql
+
+
+def _order(node: exp.Expr, columns: list[Column], scope: Scope) -> str:
+    order = node.args.get("order")
+    if not order:
+        return ""
+    terms = [f"{_sort_key(term.this, columns, scope)} {direction(term)}" for term in order.expressions]
+    return f" ORDER BY {', '.join(terms)}"
+
+
+def _limit(node: exp.Expr, scope: Scope) -> str:
+    sql = ""
+    for keyword in ("limit", "offset"):
+        clause = node.args.get(keyword)
+        if not clause or isinstance(clause.expression, exp.Var):  # LIMIT ALL
+            continue
+        require_only(clause, "expression", "count", "direction", "limit_options")
+        if options := clause.args.get("limit_options"):
+            require_only(options, "rows")
+        count = translate(clause.expression or clause.args.get("count") or exp.Literal.number(1), scope)
+        sql += f" {keyword.upper()} {scope.context.cast(count, INT8)}"
+    return sql
+
+
+def _values(node: exp.Values, scope: Scope) -> Relation:
+    require_only(node, "expressions", "alias", "joins", *_MODIFIERS)
+    rows = [[translate(item, scope) for item in row.expressions] for row in node.expressions]
+    if len(set(map(len, rows))) != 1:
+        raise mismatch("all rows of VALUES must have the same length")
+    by_column = [unified(values, scope) for values in zip(*rows, strict=True)]
+    listed = ", ".join(f"({', '.join(map(str, row))})" for row in zip(*by_column, strict=True))
+    columns = [Column(f"column{index}", values[0]) for index, values in enumerate(by_column, 1)]
+    sql = f"SELECT * FROM (VALUES {listed}) AS pg_rows({', '.join(distinct_names(columns))})"
+    return Relation(sql, references("pg_rows", columns))
+
+
+def _projected(query: Relation, columns: list[Column]) -> Relation:
+    """Return a query that computes columns from the rows of another query, which are named `pg_rows`."""
+    return Relation(f"SELECT {select_list(columns)} FROM ({query.sql}) AS pg_rows", columns)
+
+
+def _set_operation(node: exp.SetOperation, scope: Scope) -> Relation:
+    return _combined(node, scope.query(node.this), scope.query(node.expression), scope)
+
+
+def _combined(node: exp.Expr, left: Relation, right: Relation, scope: Scope) -> Relation:
+    """Apply a set operation to two queries, whose columns are converted to their common types."""
+    require_only(node, "this", "expression", "distinct", "by_name", *_MODIFIERS)
+    firsts = references("pg_rows", left.columns)
+    seconds = references("pg_rows", right.columns)
+    if node.args.get("by_name"):
+        firsts += [Column(name, NULL) for name, _ in seconds if not find_column(firsts, name)]
+        seconds = [find_column(seconds, name) or Column(name, NULL) for name, _ in firsts]
+    if len(firsts) != len(seconds):
+        raise mismatch(f"both sides of {node.key.upper()} must have the same number of columns")
+    keyword = node.key.upper() + ("" if node.args.get("distinct") else " ALL")
+    for index, (name, value) in enumerate(firsts):
+        first, second = unified([value, seconds[index].value], scope)
+        firsts[index] = Column(name, first if keyword == "UNION ALL" else comparable(first))
+        seconds[index] = Column(name, second)
+    return Relation(f"({_converted(left, firsts)}) {keyword} ({_converted(right, seconds)})", references("pg_rows", firsts))
+
+
+def _converted(query: Relation, columns: list[Column]) -> str:
+    """Return the SQL of `_projected`, or of the query itself if nothing changes."""
+    is_same = [column.value for column in columns] == [column.value for column in references("pg_rows", query.columns)]
+    return query.sql if is_same else _projected(query, columns).sql
+
+
+def _with(node: exp.Expr, scope: Scope) -> str:
+    """Translate a WITH clause, and add its tables to a scope."""
+    require_only(node, "expressions", "recursive")
+    definitions = []
+    for cte in node.expressions:
+        require_only(cte, "this", "alias", "materialized")
+        name = name_of(cte.args["alias"].this)
+        body = cte.this
+        if node.args.get("recursive") and any(table.name.lower() == name.lower() for table in body.find_all(exp.Table)):
+            head, query = _recursive(name, cte, scope)
+        else:
+            query = scope.query(body)
+            head = _declare(name, renamed(query.columns, cte), scope)
+        definitions.append(f"{head} AS {'MATERIALIZED ' if cte.args.get('materialized') else ''}({query.sql})")
+    return f"WITH {'RECURSIVE ' if node.args.get('recursive') else ''}{', '.join(definitions)} "
+
+
+def _declare(name: str, columns: list[Column], scope: Scope) -> str:
+    """Add a WITH table to a scope. Return its name in the translation, which no topic can have, and its columns."""
+    stubs = scope.binding.cte_stubs
+    sql_name = quoted(f"{name} {len(stubs)}")
+    stubs.append(f"{sql_name} AS ({stub_of(columns)})")
+    scope.ctes[name] = Relation(f"FROM {sql_name}", columns)
+    return f"{sql_name}({', '.join(distinct_names(columns))})"
+
+
+def _recursive(name: str, cte: exp.Expr, scope: Scope) -> tuple[str, Relation]:
+    """Translate a recursive WITH table. Return what `_declare` does, and its query."""
+    body = cte.this
+    if not isinstance(body, exp.Union):
+        raise mismatch(f"the recursive query {name} must be a UNION")
+    require_only(body, "this", "expression", "distinct")
+    start = scope.query(body.this)
+    columns = []
+    for column, value in references("pg_rows", start.columns):
+        if value.type.name == "numeric":
+            value = scope.context.cast(value, numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
+        columns.append(Column(column, resolved(value, scope)))
+    head = _declare(name, renamed(columns, cte), scope)
+    query = _combined(body, _projected(start, columns), scope.query(body.expression), scope)
+    for column, combined in zip(columns, query.columns, strict=True):
+        if column.value.type != combined.value.type:
+            raise mismatch(f"the type or scale of {column.name} changes in the recursion; cast both sides of the UNION")
+    return head, query
