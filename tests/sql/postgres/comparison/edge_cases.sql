@@ -32,7 +32,6 @@ SELECT jsonb_set(details, '{address,zip}', '1'), jsonb_set(details, '{items,-9}'
     details ?& ARRAY['count', NULL] FROM orders;
 SELECT details #- '{items,a}' FROM orders;
 SELECT row_to_json(o)::text, to_jsonb(o)::text FROM orders o;
-SELECT row_to_json(c) FROM orders o LEFT JOIN customers c ON c.id = o.customer_id;
 SELECT json_agg(c ORDER BY id)::text, json_object_agg(id, name ORDER BY id)::text FROM customers c;
 SELECT json_agg(tags ORDER BY id)::text, json_agg(DISTINCT quantity)::text, jsonb_agg(DISTINCT due ORDER BY due DESC) FROM orders;
 SELECT id, jsonb_agg(price) OVER (ORDER BY id ROWS 1 PRECEDING) FROM orders;

@@ -87,7 +87,12 @@ def run_on_server(client: psycopg.Connection, query: str, zone: str) -> Outcome:
 
 
 def _run_in_handler(handler: PostgresHandler, dialect: str, query: str, zone: str) -> Outcome:
-    *messages, trailer = handler.run(Job(query, settings=DEFAULTS | {"timezone": zone, "moldau.dialect": dialect}))
+    job = Job(query, settings=DEFAULTS | {"timezone": zone, "moldau.dialect": dialect})
+    try:
+        *messages, trailer = handler.run(job)
+    except Exception as error:  # this would end a query process, so it also ends the comparison
+        error.add_note(f"The query was: {query} -- {zone}")
+        raise
     result = msgspec.json.decode(trailer[:-4], type=Rows)
     if result.error:
         return Outcome(error=result.error[1])

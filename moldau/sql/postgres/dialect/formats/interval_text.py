@@ -26,12 +26,20 @@ _SPELLINGS = {
     "millennium": "millennia",
 }
 _UNITS = {spelling: unit for unit, spellings in _SPELLINGS.items() for spelling in spellings.split()}
-UNIT_US = {"microsecond": 1, "millisecond": 1000, "second": SECOND_US, "minute": 60 * SECOND_US, "hour": 3600 * SECOND_US}
+UNIT_US = {
+    "microsecond": 1,
+    "millisecond": 1000,
+    "second": SECOND_US,
+    "minute": 60 * SECOND_US,
+    "hour": 3600 * SECOND_US,
+}
 UNIT_MONTHS = {"month": 1, "quarter": 3, "year": 12, "decade": 120, "century": 1200, "millennium": 12_000}
 _UNIT_DAYS = {"day": 1, "week": 7}
 _NUMBER = r"[+-]?(?:\d{1,19}(?:\.\d*)?|\.\d+)"
 _TERM = re.compile(rf"\s*(?:([+-]?)(\d+):([0-5]?\d)(?::([0-5]?\d(?:\.\d*)?))?(?!\S)|({_NUMBER})\s*([a-z]+|$))")
-_ISO = re.compile("P(?:({0})Y)?(?:({0})M)?(?:({0})W)?(?:({0})D)?(?:T(?:({0})H)?(?:({0})M)?(?:({0})S)?)?".format(_NUMBER))
+_ISO = re.compile(
+    "P(?:({0})Y)?(?:({0})M)?(?:({0})W)?(?:({0})D)?(?:T(?:({0})H)?(?:({0})M)?(?:({0})S)?)?".format(_NUMBER)
+)
 _ISO_UNITS = ("year", "month", "week", "day", "hour", "minute", "second")
 
 

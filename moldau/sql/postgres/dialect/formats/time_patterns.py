@@ -13,7 +13,7 @@ _FIELDS = (
     r"|M[IMS]|OF|Q|RM|S{4,5}|SS|TZ[HM]?|US|WW?|Y,YYY|Y{1,4}"
 )
 _PART = re.compile(
-    rf"(?P<prefix>[FT]M|[ft]m)?(?:(?P<field>{_FIELDS}|{_FIELDS.lower()}|Month|Mon|Day|Dy)(?P<suffix>TH|th|SP)?"
+    rf"(?P<prefix>[FT]M|[ft]m)?(?:(?P<field>Month|Mon|Day|Dy|{_FIELDS}|{_FIELDS.lower()})(?P<suffix>TH|th|SP)?"
     r'|"(?P<quoted>(?:\\.|[^"])*)"?|(?:\\(?="))?(?P<character>.)|$)',
     re.DOTALL,
 )

@@ -7,11 +7,12 @@ import re
 from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import BOOL, JSON, JSONB, NULL, TEXT, Type, Value, string, typed
-from moldau.sql.postgres.dialect.table import Call, cast_rule, python_function, rewritten, rule
+from moldau.sql.postgres.dialect.table import Call, cast_rule, fill, python_function, rewritten, rule
 
-_ELEMENT = r'"(?:[^"\\]|\\.)*+"|(?:\s*+(?:[^\s{},"\\]|\\.))++'
-_ELEMENTS = re.compile(rf"\s*+({_ELEMENT})", re.ASCII | re.DOTALL)
-_ARRAY = re.compile(rf"\s*\{{\s*+(?:(?:{_ELEMENT})\s*(?:,\s*+(?:{_ELEMENT})\s*)*+)?\}}\s*", re.ASCII | re.DOTALL)
+_UNQUOTED = r'(?:[^\s{},"\\]|\\.)'
+_ELEMENT = rf'"(?:[^"\\]|\\.)*"|{_UNQUOTED}(?:\s*{_UNQUOTED})*'
+_ELEMENTS = re.compile(_ELEMENT, re.ASCII | re.DOTALL)
+_ARRAY = re.compile(rf"\s*\{{\s*(?:(?:{_ELEMENT})\s*(?:,\s*(?:{_ELEMENT})\s*)*)?\}}\s*", re.ASCII | re.DOTALL)
 _QUOTED_ITEM = r"""CASE WHEN regexp_matches(pg_item, '(?i)^(null)?$|[{},"\\\s\v]')
     THEN '"' || regexp_replace(pg_item, '["\\]', '\\\0', 'g') || '"' ELSE coalesce(pg_item, 'NULL') END"""
 
@@ -50,13 +51,12 @@ _SEARCHES = {
 def _search(call: Call) -> str:
     if call.arguments[0].type.element in (JSON, JSONB):
         raise unsupported(f"{call.name} for an array of JSON values", "unnest the array")
-    return _SEARCHES[call.name].format(*call.arguments)
+    return fill(_SEARCHES[call.name], *call.arguments)
 
 
 @rule("||(anyarray, anyarray) -> anyarray", "array_cat(anyarray, anyarray) -> anyarray")
 def _concatenate(call: Call) -> str:
-    left, right = call.arguments
-    return f"CASE WHEN {left} IS NOT NULL OR {right} IS NOT NULL THEN list_concat({left}, {right}) END"
+    return fill("CASE WHEN {0} IS NOT NULL OR {1} IS NOT NULL THEN list_concat({0}, {1}) END", *call.arguments)
 
 
 @rule(
@@ -95,10 +95,9 @@ def _array_to_string(call: Call) -> str:
 )
 def _string_to_array(call: Call) -> str:
     text, separator, *null_text = call.arguments
-    parts = f"if({separator} = '', [{text}], string_split({text}, coalesce({separator}, '')))"
-    if null_text:
-        parts = f"list_transform({parts}, lambda pg_item: nullif(pg_item, {null_text[0]}))"
-    return f"CASE {text} = '' WHEN true THEN [] WHEN false THEN {parts} END"
+    split = "if({1} = '', [{0}], string_split({0}, coalesce({1}, '')))"
+    parts = fill(f"CASE {{0}} = '' WHEN true THEN [] WHEN false THEN {split} END", text, separator)
+    return f"list_transform({parts}, lambda pg_item: nullif(pg_item, {null_text[0]}))" if null_text else parts
 
 
 @cast_rule("anyarray", "anyarray")

@@ -10,7 +10,7 @@ from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.formats.number_patterns import number_pattern
 from moldau.sql.postgres.dialect.formats.time_patterns import Part, parts_of, read_time
 from moldau.sql.postgres.dialect.model import FLOAT4, FLOAT8, TIMESTAMP, TIMESTAMPTZ, Value
-from moldau.sql.postgres.dialect.table import Call, python_function, rewritten, rule
+from moldau.sql.postgres.dialect.table import Call, checked, python_function, rewritten, rule
 from moldau.sql.syntax import string_literal
 
 # Each numeric field has an expression over the value `pg_time`, and a number of digits.
@@ -77,8 +77,8 @@ def _format_moment(call: Call) -> str:
     text = _joined([_moment_part(part, call) for part in parts])
     if not any(part.field in _ZONE_FIELDS for part in parts):
         moment = call.context.cast(moment, TIMESTAMP)  # this converts to local time once, and not for each field
-    error = "error('to_char is not supported for years before 1; use strftime')"
-    return _with_time(moment, f"CASE WHEN era(pg_time) = 0 THEN {error} WHEN isfinite(pg_time) THEN {text} END")
+    text = checked("era(pg_time) = 0", "to_char is not supported for years before 1; use strftime", text)
+    return _with_time(moment, f"CASE WHEN isfinite(pg_time) THEN {text} END")
 
 
 @rule("to_char(interval, text) -> text")

@@ -90,11 +90,13 @@ def _encoded(context: Context, value: Value) -> str:
     """Return SQL for the JSON text of a value. That text is NULL if the value is NULL."""
     if value.fields:
         members = [f"{string_literal(dump(name))} || ':' || {_item(context, field)}" for name, field in value.fields]
-        return f"CASE WHEN {value} IS NOT NULL THEN {_enclosed('{', _list(members), ',', '}')} END"
+        return _enclosed("{", _list(members), ",", "}")
     if value.type.element:
         return _enclosed("[", f"list_transform({value}, lambda pg_item: {_item(context, item_of(value))})", ",", "]")
     if value.type.name == "native":
         return f"to_json({value})::VARCHAR"
+    if value.type.is_padded:  # PostgreSQL's number of trailing zeros is unknown, so none are written
+        return rf"regexp_replace({value}::VARCHAR, '\.0*$|(\.\d*[1-9])0+$', '\1')"
     text = context.cast(value, TEXT).sql
     return text if value.type in (JSON, JSONB, BOOL, *INTEGERS) else f"py_json_scalar({text}, '{value.type.name}')"
 

@@ -13,8 +13,8 @@ _TYPE_ORDER = (type(None), str, Decimal, bool, list, dict)
 
 rewritten("@>(jsonb, jsonb) -> bool", "py_jsonb_contains({0}, {1})")
 rewritten("<@(jsonb, jsonb) -> bool", "py_jsonb_contains({1}, {0})")
-rewritten("?(jsonb, text) -> bool", "list_contains(py_jsonb_keys({0}), {1})")
-rewritten("jsonb_exists(jsonb, text) -> bool", "list_contains(py_jsonb_keys({0}), {1})")
+rewritten("?(jsonb, text) -> bool", "py_jsonb_exists({0}, {1})")
+rewritten("jsonb_exists(jsonb, text) -> bool", "py_jsonb_exists({0}, {1})")
 rewritten("?|(jsonb, text[]) -> bool", "list_has_any(py_jsonb_keys({0}), {1})")
 rewritten("?&(jsonb, text[]) -> bool", "list_has_all(py_jsonb_keys({0}), {1})")
 rewritten("||(jsonb, jsonb) -> jsonb", "py_jsonb_concatenate({0}, {1})")
@@ -56,6 +56,12 @@ def py_jsonb_keys(document: str) -> list[str]:
     """Return the strings that `?` finds: the keys of an object, the strings of an array, or a single string."""
     value = load(document)
     return list(value) if isinstance(value, dict) else [item for item in _as_list(value) if isinstance(item, str)]
+
+
+@python_function("VARCHAR", "VARCHAR", result="BOOLEAN")
+def py_jsonb_exists(document: str, key: str) -> bool:
+    """Return whether a document has a key or string. DuckDB's list_contains can return false for a NULL key."""
+    return key in py_jsonb_keys(document)
 
 
 @python_function("VARCHAR", "VARCHAR", result="VARCHAR")
