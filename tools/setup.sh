@@ -117,6 +117,8 @@ system_packages() {
     done
     # Debian keeps the server's programs off the PATH.
     command -v postgres >/dev/null 2>&1 || ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
+    ls /usr/lib/*/odbc/psqlodbcw.so >/dev/null 2>&1 || missing="$missing odbc-postgresql"
+    ls /usr/lib/*/libodbc.so.2 >/dev/null 2>&1 || missing="$missing libodbc2"
     [ -x /lib/systemd/systemd-journal-remote ] || missing="$missing systemd-journal-remote"
     [ "$what" != prove ] || ls /usr/lib/*/rsyslog/omkafka.so >/dev/null 2>&1 || missing="$missing rsyslog-kafka"
     for program in buildah debootstrap; do

@@ -117,6 +117,9 @@ CLIENTS: dict[str, Foreign] = {
         ),
         Foreign("avro", "avro", JDK, (_resolve(), _compile("Resolution.java")), _class("Resolution")),
         Foreign("pgjdbc", "pgjdbc", JDK, (_resolve(), _compile("Metadata.java")), _class("Metadata")),
+        Foreign("node-postgres", "node_postgres", ("node>=18", "npm"), NPM, ("node", "story.js")),
+        Foreign("pgx", "pgx", ("go",), GO, ("./story",)),
+        Foreign("superset", "superset", (), PIP, ("venv/bin/superset",)),
         Foreign(
             *("kafka-connect", "kafka_connect", ("java", "mvn"), (_resolve(),)),
             # The heap of Kafka's own start script.
@@ -127,7 +130,7 @@ CLIENTS: dict[str, Foreign] = {
 
 
 # Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
-RARELY_NEEDED = {"rskafka", "keycloak"}
+RARELY_NEEDED = {"rskafka", "keycloak", "superset"}
 
 
 def home(client: Foreign) -> Path:
@@ -164,7 +167,7 @@ def build(client: Foreign) -> None:
     for old in target.parent.glob(f"{client.name}-*"):
         shutil.rmtree(old, ignore_errors=True)
     # Built in place: a virtual environment does not move. The stamp says that it was finished.
-    work = target.with_name(f"{client.name}.partial") if client.folder != "faust" else target
+    work = target.with_name(f"{client.name}.partial") if client.build != PIP else target
     shutil.rmtree(work, ignore_errors=True)
     shutil.copytree(SOURCES / client.folder, work)
     try:

@@ -124,7 +124,7 @@ def test_python_values_come_back_unchanged(client, placeholder):
 
 @pytest.mark.parametrize(
     ("oid", "value", "is_binary"),
-    [(23, b"x", 0), (23, b"\1", 1), (1700, b"x", 0), (1700, b"", 1), (1007, b"{{1}}", 0), (1082, b"x", 0), (0, b"", 1)],
+    [(23, b"x", 0), (23, b"\1", 1), (1700, b"x", 0), (1700, b"", 1), (1007, b"{{1}}", 0), (1082, b"x", 0), (1, b"", 1)],
 )
 def test_an_invalid_parameter_is_a_data_error(client, oid, value, is_binary):
     result = client.pgconn.exec_params(b"SELECT $1", [value], [oid], [is_binary])

@@ -1,19 +1,18 @@
-"""Fills PostgreSQL's catalog with the topics and views that one user may see.
+"""Fills PostgreSQL's catalog with the topics, views and captured tables that one user may see.
 
-The file `definitions.sql` defines the catalog as views over four small tables. This module writes those tables.
+The file `definitions.sql` defines the catalog as views over five small tables. This module writes those tables.
 """
 
 from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from importlib.resources import files
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
-from moldau.client.views.declaration import ViewDeclaration
 from moldau.sql.database import Database
 from moldau.sql.errors import QueryCancelled, QueryError
 from moldau.sql.postgres.types import TYPES_BY_OID, postgres_type
@@ -27,7 +26,6 @@ _CONSTANT_FUNCTIONS = {
     "pg_get_function_result pg_get_function_arguments pg_get_triggerdef pg_get_ruledef pg_tablespace_location",
     "NULL::BIGINT": "pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size "
     "pg_partition_ancestors pg_stat_get_numscans",
-    "0": "pg_backend_pid",
     "false": "pg_relation_is_publishable pg_is_in_recovery",
     "'UTF8'": "pg_encoding_to_char pg_client_encoding",
     "current_user": "pg_get_userbyid",
@@ -35,6 +33,23 @@ _CONSTANT_FUNCTIONS = {
 TABLES = frozenset(re.findall(r"CREATE (?:VIEW|TABLE) (\w+)", _DEFINITIONS))
 FUNCTIONS = frozenset(re.findall(r"MACRO main\.(\w+)", _DEFINITIONS) + " ".join(_CONSTANT_FUNCTIONS.values()).split())
 _FIRST_USER_OID = 16_384
+_JSONB = TYPES_BY_OID[3802]
+_FIXED_SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13_000}
+
+
+class _Table(NamedTuple):
+    """A table in the catalog. `columns` maps names to DuckDB's types. It is empty if they come from a sample."""
+
+    schema: str
+    name: str
+    description: str | None = None
+    columns: Mapping[str, str] = {}
+    key: Sequence[str] = ()
+
+    @property
+    def path(self) -> str:
+        """The name that the table's OID is computed from. The name of a topic cannot contain a slash."""
+        return self.name if self.schema == "public" else f"{self.schema}/{self.name}"
 
 
 class CatalogContents:
@@ -43,8 +58,8 @@ class CatalogContents:
     def __init__(self, database: Database) -> None:
         self._database = database
         self._stored: dict[str, list[tuple[Any, ...]]] = {}
-        self._oids: dict[str, int] = {}
-        self._views: Mapping[str, ViewDeclaration] = {}
+        self._tables: dict[int, _Table] = {}
+        self._has_jsonb = False
         macros = "".join(
             f"CREATE MACRO main.{name}(a := NULL, b := NULL, c := NULL) AS {value};"
             for value, names in _CONSTANT_FUNCTIONS.items()
@@ -61,40 +76,56 @@ class CatalogContents:
         self._store("known_types", types)
 
     def refresh(self, settings: Mapping[str, str]) -> None:
-        """Store the session's settings, and the current list of topics and views. No topic is read."""
-        self._oids = table_oids(self._database.table_names())
-        self._views = self._database.views()
-        tables: list[tuple[Any, ...]] = []
-        for name, oid in self._oids.items():
-            if view := self._views.get(name):
-                # Ignore a key with unknown columns. Anyone who may write the view's topic can forge its declaration.
-                key = view.key if set(view.key) <= set(view.columns) else ()
-                numbers = [list(view.columns).index(column) + 1 for column in key]
-                tables.append((oid, name, f"view of the program {view.program}", key, numbers))
-            else:
-                tables.append((oid, name, None, [], []))
-        self._store("known_tables", tables)
+        """Store the session's settings, and the current list of schemas and tables. No topic is read."""
+        self._has_jsonb = settings.get("moldau.dialect") == "postgres"
+        tables = {table.path: table for table in self._list_tables()}
+        self._tables = {oid: tables[path] for path, oid in table_oids(tables).items()}
+        schemas = table_oids({table.schema for table in tables.values()}) | _FIXED_SCHEMAS
+        rows = []
+        for oid, table in self._tables.items():
+            # Ignore a key with unknown columns. Anyone who may write the table's topic can forge its declaration.
+            key = table.key if set(table.key) <= set(table.columns) else ()
+            numbers = [list(table.columns).index(column) + 1 for column in key]
+            rows.append((oid, schemas[table.schema], table.schema, table.name, table.description, key, numbers))
+        self._store("known_schemas", sorted((oid, name) for name, oid in schemas.items()))
+        self._store("known_tables", rows)
         self._store("known_settings", list(settings.items()))
 
     def load_columns(self, topics: Collection[str]) -> list[str]:
-        """Store the columns of all views and of the given topics. Return a warning for each unreadable topic."""
-        columns = {name: list(view.columns.items()) for name, view in self._views.items() if name in self._oids}
+        """Store all declared columns, and those of the given topics. Return a warning for each unreadable topic."""
+        wanted = set(topics)
+        rows = []
         warnings = []
-        for topic in sorted(set(topics) - set(columns)):
-            try:
-                with self._database.query(f"FROM topic({string_literal(topic)}) LIMIT 0") as sample:
-                    columns[topic] = list(zip(sample.columns, sample.types, strict=True))
-            except QueryCancelled:
-                raise
-            except QueryError as error:
-                warnings.append(f"{topic} is shown without columns, because it cannot be read: {error}")
-        rows = [
-            (self._oids[table], number, name, (kind := postgres_type(duckdb_type)).oid, kind.modifier)
-            for table in columns
-            for number, (name, duckdb_type) in enumerate(columns[table], 1)
-        ]
+        for oid, table in self._tables.items():
+            columns = table.columns
+            if not columns and table.path in wanted:
+                try:
+                    columns = self._sampled_columns(table.name)
+                except QueryCancelled:
+                    raise
+                except QueryError as error:
+                    warnings.append(f"{table.name} is shown without columns, because it cannot be read: {error}")
+            for number, (name, duckdb_type) in enumerate(columns.items(), 1):
+                kind = postgres_type(duckdb_type)
+                if kind.name == "json" and self._has_jsonb:
+                    kind = _JSONB
+                rows.append((oid, number, name, kind.oid, kind.modifier))
         self._store("known_columns", rows)
         return warnings
+
+    def _list_tables(self) -> Iterable[_Table]:
+        views = self._database.views()
+        for name in self._database.table_names():
+            if view := views.get(name):
+                yield _Table("public", name, f"view of the program {view.program}", view.columns, view.key)
+            else:
+                yield _Table("public", name)
+        for (schema, name), table in self._database.captured_tables().items():
+            yield _Table(schema, name, f"captured table in the topic {table.topic}", table.columns, table.key)
+
+    def _sampled_columns(self, topic: str) -> dict[str, str]:
+        with self._database.query(f"FROM topic({string_literal(topic)}) LIMIT 0") as sample:
+            return dict(zip(sample.columns, sample.types, strict=True))
 
     def _store(self, table: str, rows: list[tuple[Any, ...]]) -> None:
         """Replace the rows of a table, if they have changed."""

@@ -62,3 +62,18 @@ CREATE MACRO width_bucket(value, low, high, buckets) AS CASE
 CREATE MACRO make_interval(years := 0, months := 0, weeks := 0, days := 0, hours := 0, mins := 0, secs := 0) AS
     to_years(years::INT) + to_months(months::INT) + to_weeks(weeks::INT) + to_days(days::INT) + to_hours(hours::INT)
     + to_minutes(mins::INT) + to_seconds(secs);
+
+-- Each statement runs in a transaction of its own.
+CREATE MACRO statement_timestamp() AS now();
+
+-- strptime needs a constant pattern, so the pattern is checked beside the value. Without a year, strptime would assume
+-- 1900, and PostgreSQL 1 BC.
+CREATE MACRO pg_strptime(value, pattern) AS strptime(
+    if(pattern !~* '^(YYYY|MM|DD|HH24|MI|SS|US|"T"|[ ./:-])*$' OR pattern !~* 'YYYY' OR pattern ~* 'SSSS',
+        error('to_timestamp and to_date need YYYY, and support MM, DD, HH24, MI, SS and US; use strptime'), value),
+    upper(pattern).replace('YYYY', '%Y').replace('MM', '%m').replace('DD', '%d').replace('HH24', '%H')
+        .replace('MI', '%M').replace('US', '%f').replace('SS', '%S').replace('"', ''));
+CREATE MACRO to_timestamp
+    (seconds) AS system.main.to_timestamp(seconds),
+    (value, pattern) AS pg_strptime(value, pattern)::TIMESTAMPTZ;
+CREATE MACRO to_date(value, pattern) AS pg_strptime(value, pattern)::DATE;

@@ -16,6 +16,7 @@ from moldau.sql.postgres.types import TYPES_BY_OID, PostgresType, postgres_type
 
 _ELEMENT = r'\s*+(?:"((?:[^"\\]|\\.)*)"|([^,{}"]++))\s*+'
 _ARRAY = re.compile(rf"\{{({_ELEMENT}(,{_ELEMENT})*)?\}}", re.DOTALL)
+_INTEGER_TYPE = re.compile(r"U?((TINY|SMALL|BIG|HUGE)INT|INTEGER)(\[\])?")
 _NUMERIC_SIGNS = {0: "", 0x4000: "-"}
 _SPECIAL_NUMERICS = {0xC000: "NaN", 0xD000: "Infinity", 0xF000: "-Infinity"}
 
@@ -40,6 +41,23 @@ def parameter_value(engine: duckdb.DuckDBPyConnection, oid: int, content: bytes 
     return duckdb.Value(value, engine.sqltype(kind.duckdb_type))
 
 
+def inferred_value(engine: duckdb.DuckDBPyConnection, duckdb_type: str, content: bytes | None) -> Any:
+    """Decode a text parameter whose type was inferred from its query.
+
+    A number that does not fit an inferred integer type keeps its value. The type may come from a sample of a topic, and
+    other records may have fractions.
+    """
+    kind = postgres_type(duckdb_type)
+    if _INTEGER_TYPE.fullmatch(duckdb_type):
+        numeric = postgres_type("DECIMAL[]" if kind.element else "DECIMAL")
+        value = parameter_value(engine, numeric.oid, content, is_binary=False)
+        [(integers,)] = engine.execute(f"SELECT TRY_CAST(? AS {duckdb_type})", [value]).fetchall()
+        return duckdb.Value(integers, engine.sqltype(duckdb_type)) if integers == value else value
+    if kind.duckdb_type == "JSON" or duckdb_type.endswith("_NS"):
+        return parameter_value(engine, 0, content, is_binary=False)  # a string, for a type that PostgreSQL lacks
+    return parameter_value(engine, kind.oid, content, is_binary=False)
+
+
 def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str) -> Any:
     """Convert PostgreSQL's text format to a value that DuckDB can cast to the parameter's type."""
     if kind.element:
@@ -47,6 +65,8 @@ def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str)
     match kind.family:
         case "numeric":
             return Decimal(text)
+        case "int" if "." in text and Decimal(text) % 1:
+            raise ValueError(f"{text} has a fraction; cast the parameter to numeric")
         case "bytea":
             return bytes.fromhex(text[2:]) if text.startswith("\\x") else text
         case "date" | "timestamp":
