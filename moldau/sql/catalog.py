@@ -30,7 +30,7 @@ _ARGUMENTS = ("first_name", "second_name", "third_name")
 class Catalog:
     """Resolves table names to added tables, calls of table functions, or topics."""
 
-    def __init__(self, connection: Connection, open_topic: OpenTable, open_schema: OpenSchema = lambda *_: {}) -> None:
+    def __init__(self, connection: Connection, open_topic: OpenTable, open_schema: OpenSchema) -> None:
         self.open_schema = open_schema
         self._open_topic = open_topic
         self._connection = connection

@@ -1,4 +1,7 @@
-"""Opens a topic as a table. A view's topic gets the declared columns, and any other topic gets inferred columns."""
+"""Opens a topic as a table. A view's topic gets the declared columns, and any other topic gets inferred columns.
+
+A captured table also has a second name, `PREFIX.TABLE`, which gives its current rows.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from moldau.client.views.captured_tables import TableDeclaration, by_sql_name, r
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.client.views.feed_watch import FeedWatch
 from moldau.client.views.store import read_declarations
+from moldau.core.base.ids import uuid_text
 from moldau.sql.captured.names import named_tables
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
@@ -70,6 +74,8 @@ class TopicTables:
     def _open_captured(self, run: QueryRun, table: TableDeclaration) -> ScannedTable:
         from moldau.sql.captured.tables import CapturedTable  # slow to import
 
+        for problem in self._feeds.problems_of_topic(uuid_text(run.topic(table.topic).snapshot.topic_id)):
+            run.warn(f"{table.prefix}.{table.table} may be out of date, because {problem}; see `moldau status`")
         return CapturedTable(run, table, self._mask_of(table.topic), self._cache, is_strict=self._is_strict).open()
 
     def captured_tables(self) -> dict[tuple[str, str], TableDeclaration]:

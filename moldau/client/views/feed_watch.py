@@ -51,13 +51,20 @@ class FeedWatch:
 
     def problems(self, view: ViewDeclaration) -> list[str]:
         """Return clauses such as "its program 'a' is not running". What cannot be checked counts as healthy."""
-        problems = dict(self._in_cluster(view))
-        feeds = read_failed_feeds(view.topic_id, self._feeds_dir)
+        return self._with_failed_feeds(dict(self._in_cluster(view)), view.topic_id, view.program)
+
+    def problems_of_topic(self, topic_id: str) -> list[str]:
+        """Return a clause for each failed or blocked part that feeds a topic which is not a view."""
+        return self._with_failed_feeds({}, topic_id, "")
+
+    def _with_failed_feeds(self, problems: dict[_Part, str], topic_id: str, program: str) -> list[str]:
+        """Add the parts that the platform reports as failed or blocked, and return a clause for each problem."""
+        feeds = read_failed_feeds(topic_id, self._feeds_dir)
         feeds = [feed for feed in feeds if (feed.kind, feed.name) not in problems]
         shows_names = bool(feeds) and self._may_describe_cluster()
         for feed in feeds:
             problems[feed.kind, feed.name if shows_names else ""] = "is blocked" if feed.is_blocked else "has failed"
-        return [f"{_subject(kind, name, view)} {phrase}" for (kind, name), phrase in problems.items()]
+        return [f"{_subject(kind, name, program)} {phrase}" for (kind, name), phrase in problems.items()]
 
     def _may_describe_cluster(self) -> bool:
         with suppress(MoldauError), BrokerPool(self._connection) as brokers:
@@ -139,9 +146,9 @@ def _mirror_problems(brokers: BrokerPool, mirrors: dict[str, str]) -> Iterator[t
                 yield (NodeKind.MIRROR, name), "cannot copy"
 
 
-def _subject(kind: NodeKind, name: str, view: ViewDeclaration) -> str:
+def _subject(kind: NodeKind, name: str, program: str) -> str:
     """Return how a warning about a view refers to a part. The name is empty if the user may not see it."""
-    if kind is NodeKind.PROGRAM and name == view.program:
+    if kind is NodeKind.PROGRAM and name and name == program:
         return f"its program {name!r}"
     noun = "connector" if kind in (NodeKind.SOURCE, NodeKind.SINK) else kind
     return f"the {noun} {name!r}, which feeds it," if name else f"a {noun} that feeds it"

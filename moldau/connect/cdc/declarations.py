@@ -15,6 +15,7 @@ from moldau.serialization.changes.placeholder import PLACEHOLDER
 
 _FORMATS = {
     "JsonConverter": "json",
+    "StringConverter": "json",  # it writes a struct as JSON
     "MessagePackConverter": "msgpack",
     "AvroConverter": "avro",
     "ProtobufConverter": "protobuf",

@@ -93,6 +93,7 @@ class TableHistory:
         self._connector = connector
         self.captured: Callable[[], Iterable[TableId]] = tuple
         self.on_altered: Callable[[TableId], None] = lambda _: None
+        self.has_lost_tables = False  # set when a table is dropped or renamed, until the declarations are reviewed
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic

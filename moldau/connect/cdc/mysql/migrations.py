@@ -287,6 +287,7 @@ class Migrations:
             exists = not (effect.is_conditional and self.known.lists_all) if known is None else not known.is_gone
             if exists:
                 self.known.put(table, replace(known or _UNKNOWN, is_gone=True))
+                self._settings.history.has_lost_tables = True
                 gone[table] = why
 
     def _move(self, effect: ddl.Moved, causes: dict[TableId, str], gone: dict[TableId, str]) -> None:

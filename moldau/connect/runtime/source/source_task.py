@@ -374,7 +374,7 @@ class SourceTask:
     def _declare_tables(self) -> None:
         """Publish the changed columns of captured tables, unless their records are still uncommitted."""
         if self._declarations is not None and not self._new:
-            self._declarations.publish()
+            self._declarations.publish(self._stored.positions)
 
     def _commit_time(self, due: float, interval_s: float) -> float:
         """Return when to commit, given the regular time `due`.

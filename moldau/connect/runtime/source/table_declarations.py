@@ -13,9 +13,10 @@ from contextlib import suppress
 
 import msgspec
 
-from moldau.client.admin.configs import set_config_of_topics
+from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs, set_config_of_topics
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
+from moldau.client.errors import UNKNOWN_TOPIC, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.captured_tables import TableDeclaration, decode_table
 from moldau.client.views.store import view_configs
@@ -23,7 +24,7 @@ from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.declarations import Layout, all_renames, declaration_of, obstacle
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.reread_protocols import Events
-from moldau.connect.records import SourceRecord
+from moldau.connect.records import Positions, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -53,8 +54,9 @@ class TableDeclarations:
         if scrubs and source.field_adjustment == "none":
             self._obstacle = "scrub.invalid.names may rename columns"
         self._seen: dict[str, object] = {}  # the schemas and renames of each topic's last record
+        self._written: set[str] = set()  # the topics that got records with a pending layout
         self._pending: dict[TableId, Layout] = {}
-        self._lost_tables: int | None = None  # the source's count of dropped tables at the last review
+        self._is_reviewed = False
         self._reasons: set[str] = set()  # the logged reasons for not declaring a table
         self._due_s = 0.0
         self._retry_s = _RETRY_S
@@ -70,23 +72,28 @@ class TableDeclarations:
                 continue
             self._seen[topic] = seen
             if table := self._source.history.table_of(topic):
+                self._written.add(topic)
                 is_complete = table in self._pending and self._pending[table].is_complete
                 reported = msgspec.json.decode(renames)
                 self._pending[table] = Layout(record.key_schema, record.value_schema, reported, is_complete)
         for events in self._source.history.take_described():
             self._note_table(events)
 
-    def publish(self) -> None:
+    def publish(self, committed: Positions) -> None:
         """Store the declarations that have changed. Call it only while all noted records are committed."""
-        lost_tables = self._source.counts["lost_tables"]
-        if (not self._pending and lost_tables == self._lost_tables) or time.monotonic() < self._due_s:
+        needs_review = not self._is_reviewed or self._source.history.has_lost_tables
+        if not (self._pending or needs_review) or time.monotonic() < self._due_s:
+            return
+        # Wait for the end of a blocking snapshot, or a query would silently get only a part of a new table.
+        if not self._source.is_between_transactions(committed.get(self._source.partition)):
             return
         try:
             with BrokerPool(self._connection) as brokers:
-                if lost_tables != self._lost_tables:
-                    self._review(brokers)
-                    self._lost_tables = lost_tables
                 self._store_pending(brokers)
+                if needs_review:
+                    self._review(brokers)
+                    self._is_reviewed = True
+                    self._source.history.has_lost_tables = False
         except MoldauError as error:
             text = "%s cannot declare its tables, so SQL lacks them or their newest columns: %s"
             self._warnings.warn(text, self._source.name, error)
@@ -115,16 +122,19 @@ class TableDeclarations:
             if table is None or not self._may_declare(table):
                 if stored is not None and stored.connector == source.name:
                     withdrawn[topic] = ""
+                    self._seen.pop(topic, None)
             elif stored is None or all_renames(source.history.renames(table), stored, 0) != stored.renames:
                 with suppress(ConfigError):  # the connector reports an unsupported table when that table changes
                     if events := source.describe_table(table):
                         self._note_table(events)
         _store(brokers, withdrawn)
+        self._store_pending(brokers)
 
     def _store_pending(self, brokers: BrokerPool) -> None:
         """Declare the noted tables whose topics exist, if the brokers know the config. Apache Kafka does not."""
         tables = {self._source.topic(*table): table for table in self._pending if self._may_declare(table)}
-        configs = view_configs(brokers, tables) if tables else {}
+        results = describe_configs(brokers.any, TOPIC_RESOURCE, tables, [VIEW_CONFIG]) if tables else []
+        configs = {result.resource_name: config.value for result in results for config in result.configs}
         now_ms = time.time_ns() // 1_000_000
         changes = {}
         for topic, text in configs.items():
@@ -134,7 +144,12 @@ class TableDeclarations:
             if declared.columns and (encoded := self._encoded(declared)) != (text or ""):
                 changes[topic] = encoded
         _store(brokers, changes)
+        # The topic of a committed record exists, but this broker may not know it yet. The error causes a retry.
+        for result in results:
+            if result.error_code in UNKNOWN_TOPIC and result.resource_name in self._written:
+                raise_for_error(result.error_code, resource=f"topic {result.resource_name}")
         self._pending.clear()
+        self._written.clear()
 
     def _may_declare(self, table: TableId) -> bool:
         """Return whether a table's topic gets all changes of that table, unchanged. Log the reason if it does not."""

@@ -124,7 +124,7 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
         if form is not None:
             names = [column for column, attribute in form.attributes.items() if attribute == name]
             origin.has_key |= names[0] in form.key_columns
-            origin.is_nested |= isinstance(form.captured_types()[names[0]], mi.DictType)
+            origin.is_nested |= isinstance(form.captured_types().get(names[0]), mi.DictType)
         if any(new in names for _, new, _ in source.renames):
             names += [old for old, _, _ in source.renames]
         origin.fields = sorted({*origin.fields, *names})

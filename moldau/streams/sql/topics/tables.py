@@ -177,6 +177,7 @@ class DeclaredTable:
             if "changes" in self.options and not self.primary_key:
                 text = "%s has no PRIMARY KEY, so each update adds a row, and deletes are ignored"
                 logger.warning(text, self._statement.name)
+            self.rows.decoded |= self.computed.with_inputs({time_column} if time_column else set())
             read = self._app.table if self.primary_key else self._app.stream
             timestamp = time_column and (self.computed.fields.get(time_column) or self.rows.attributes[time_column])
             self._streams[time_column] = read(value=self.rows.value.type, timestamp=timestamp, **self.options)

@@ -1,0 +1,60 @@
+"""A program may omit the columns of a captured table, and keeps them across migrations."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+import pytest
+
+from moldau.streams import App
+from moldau.streams.sql.topics.errors import SchemaUnavailable
+
+pytestmark = pytest.mark.external
+
+TABLE = """CREATE TABLE t (id int PRIMARY KEY, seller text, price numeric(9, 2), unused int);
+INSERT INTO t VALUES (1, 'ann', 1.5, 0), (2, 'ann', 2, 0)"""
+
+
+def program(shop, query: str, options: str = "") -> App:
+    settings = {"state.dir": str(shop.rig.input.parent / "state")}
+    app = App(f"app-{shop.prefix}", bootstrap_servers=shop.rig.connection.bootstrap, settings=settings)
+    app.sql(f"""CREATE TABLE t WITH (topic = '{shop.topic}', changes = 'debezium'{options});
+        CREATE MATERIALIZED VIEW {shop.prefix}_view AS {query}""")
+    return app
+
+
+def test_migrations_neither_change_nor_stop_a_program(shop):
+    query = "SELECT seller, sum(price) AS total FROM t GROUP BY seller"
+    with pytest.raises(SchemaUnavailable, match="no capture connector has declared"):
+        program(shop, query)
+    shop.capture(TABLE)
+    program(shop, query).run(once=True)
+    shop.capture(
+        "ALTER TABLE t RENAME seller TO vendor",
+        "ALTER TABLE t ADD extra int, ALTER price TYPE numeric(12, 2), ALTER unused TYPE text USING 'text'",
+        "INSERT INTO t VALUES (3, 'ann', 10); DELETE FROM t WHERE id = 2",
+    )
+    program(shop, query).run(once=True)
+    assert shop.rows("SELECT seller, total FROM shop_view") == [("ann", Decimal("11.50"))]
+
+
+def test_a_star_gets_new_columns_only_with_a_new_columns_version(shop):
+    shop.capture(TABLE)
+    program(shop, "SELECT * FROM t").run(once=True)
+    shop.capture("ALTER TABLE t ADD extra int DEFAULT 7")
+    program(shop, "SELECT * FROM t").run(once=True)
+    assert shop.query("FROM shop_view").columns == ["id", "seller", "price", "unused"]
+    program(shop, "SELECT *, extra FROM t").run(once=True, rebuild=True)
+    assert shop.rows("SELECT extra FROM shop_view") == [(7,), (7,)]
+    shop.capture("ALTER TABLE t RENAME seller TO vendor", "ALTER TABLE t DROP unused")
+    program(shop, "SELECT * FROM t", ", columns_version = 2").run(once=True, rebuild=True)
+    assert shop.query("FROM shop_view").columns == ["id", "vendor", "price", "extra"]
+    assert shop.rows("FROM shop_view ORDER BY id") == shop.run("SELECT * FROM t ORDER BY id")
+
+
+def test_a_value_that_outgrows_a_pinned_type_is_not_rounded(shop):
+    shop.capture(TABLE)
+    program(shop, "SELECT id, price FROM t").run(once=True)
+    shop.capture("ALTER TABLE t ALTER price TYPE numeric(9, 3)", "UPDATE t SET price = 1.234")
+    with pytest.raises(Exception, match=r"price.*1\.234"):
+        program(shop, "SELECT id, price FROM t").run(once=True)
