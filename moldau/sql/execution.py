@@ -72,7 +72,14 @@ Translator = Callable[[Hashable], Translated]
 class Execution:
     """Runs one statement, and retries it after opening a missing table or widening its columns."""
 
-    def __init__(self, run: QueryRun, catalog: Catalog, statement: Statement, parameters: Any, translate: Translator | None = None) -> None:
+    def __init__(
+        self,
+        run: QueryRun,
+        catalog: Catalog,
+        statement: Statement,
+        parameters: Any,
+        translate: Translator | None = None,
+    ) -> None:
         self._run = run
         self._catalog = catalog
         self._text = statement.text

@@ -13,24 +13,24 @@ import duckdb
 from moldau import __version__
 from moldau.sql.database import Database
 from moldau.sql.errors import ClusterError, QueryCancelled, QueryError
-from moldau.sql.postgres.catalog.contents import CatalogContents
+from moldau.sql.postgres.catalog.contents import SCHEMA, CatalogContents
 from moldau.sql.postgres.catalog.rewriting import catalog_types, rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
 from moldau.sql.postgres.catalog.spellings import (
     array_operands,
     parameter_numbers,
     respell,
+    with_full_precision,
     with_null_parameters,
 )
 from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
-from moldau.sql.syntax import parse, string_literal, unparse
+from moldau.sql.syntax import Node, parse, string_literal, unparse, walk
 
 if TYPE_CHECKING:
     from moldau.sql.postgres.dialect.queries import DialectQueries
 
-_POSTGRES_DEFAULTS = {"integer_division": "on", "default_null_order": "postgres"}
-_UNTRANSLATED = "this statement has syntax that only DuckDB knows, so its functions and operators give DuckDB's results"
+_UNTRANSLATED = "this statement uses the catalog or DuckDB's own syntax, so its functions give DuckDB's results"
 _TRANSLATIONS_MAX = 256
 _SESSION_MACROS = """
 SET allowed_configs = ['TimeZone', 'integer_division', 'default_null_order'];
@@ -68,6 +68,7 @@ class _Translation(NamedTuple):
     array_parameters: set[str]
     uses_catalog: bool
     table_selections: list[str]
+    reads_topics: bool
 
 
 class PostgresQueries:
@@ -85,7 +86,7 @@ class PostgresQueries:
 
     def query(self, text: str, parameters: Sequence[Any], settings: Mapping[str, str]) -> Result:
         """Run one query with the values of `$1`, `$2` and so on. The names of `settings` are in lower case."""
-        if self._is_for_dialect(text, settings):
+        if self.is_for_dialect(text, settings):
             return self._dialect.query(text, parameters, settings.get("timezone", "UTC"))
         query = self._prepare(text, settings)
         values = {str(number): value for number, value in enumerate(parameters, 1)}
@@ -100,21 +101,26 @@ class PostgresQueries:
         result.warnings += warnings
         if query.uses_catalog:
             result.types = catalog_types(result.types)
-        elif settings.get("moldau.dialect") == "postgres" and not text.lstrip().upper().startswith(("SHOW", "DESC")):
+        is_description = text.lstrip().upper().startswith(("SHOW", "DESC"))
+        has_data = query.reads_topics if query.uses_catalog else not is_description
+        if has_data and settings.get("moldau.dialect") == "postgres":
             result.warnings.append(_UNTRANSLATED)
         return result
 
     def describe(self, text: str, parameter_types: Sequence[str | None], settings: Mapping[str, str]) -> Description:
         """Return a query's columns and parameter types. A type that is None or missing is inferred, or else VARCHAR."""
-        if self._is_for_dialect(text, settings):
+        if self.is_for_dialect(text, settings):
             return self._describe_in_dialect(text, parameter_types, settings)
         query = self._prepare(text, settings)
         types = {number: kind for number, kind in enumerate(parameter_types, 1) if kind}
         if query.parameters - set(types):
-            from moldau.sql.postgres.catalog.inference import inferred_types  # slow to import
+            from moldau.sql.postgres.catalog.inference import described_types  # slow to import
 
-            types = inferred_types(text, types, "duckdb", lambda probe: self.query(probe, (), settings))
-        columns, column_types = self._columns(with_null_parameters(query.text, types), is_select=query.is_select)
+            types = described_types(
+                text, types, lambda probe: self.query(with_null_parameters(probe, {}), (), settings)
+            )
+        described = with_null_parameters(with_full_precision(self._database.duckdb, query.text), types)
+        columns, column_types = self._columns(described, is_select=query.is_select)
         if query.uses_catalog:
             column_types = catalog_types(column_types)
         count = max([len(parameter_types), *query.parameters])
@@ -131,7 +137,7 @@ class PostgresQueries:
 
         return DialectQueries(self._database)
 
-    def _is_for_dialect(self, text: str, settings: Mapping[str, str]) -> bool:
+    def is_for_dialect(self, text: str, settings: Mapping[str, str]) -> bool:
         """Return whether the postgres dialect translates a statement. If so, the settings have been applied."""
         if settings.get("moldau.dialect") != "postgres":
             return False
@@ -146,12 +152,14 @@ class PostgresQueries:
         declared = dict.fromkeys(parameter_numbers(text)) | dict(enumerate(types, 1))
         query = self._dialect.describe(text, declared, settings.get("timezone", "UTC"))
         numbers = range(1, max(declared, default=0) + 1)
-        return Description(query.columns, query.types, [query.parameter_types.get(number, "VARCHAR") for number in numbers])
+        return Description(
+            query.columns, query.types, [query.parameter_types.get(number, "VARCHAR") for number in numbers]
+        )
 
     def _apply(self, settings: Mapping[str, str]) -> None:
         """Give DuckDB a session's settings."""
         if settings.get("moldau.dialect") == "postgres":
-            settings = {**settings, **_POSTGRES_DEFAULTS}
+            settings = {**settings, "integer_division": "on", "default_null_order": "postgres"}
         try:
             if settings != self._settings:
                 engine = self._database.duckdb
@@ -185,7 +193,15 @@ class PostgresQueries:
         if is_about_catalog := uses_catalog(tree):
             rewrite(tree)
             text, selections = unparse(engine, tree), list(table_selections(engine, tree))
-        return _Translation(text, is_select, parameter_numbers(text), arrays, is_about_catalog, selections)
+        return _Translation(
+            text,
+            is_select,
+            parameter_numbers(text),
+            arrays,
+            is_about_catalog,
+            selections,
+            is_about_catalog and _reads_topics(tree),
+        )
 
     def _selected(self, selection: str, values: Mapping[str, Any]) -> list[str]:
         """Run a query that lists table names, and return the names.
@@ -218,6 +234,19 @@ def _ignoring_invalid_query() -> Iterator[None]:
         raise
     except QueryError:
         pass
+
+
+def _reads_topics(tree: Node) -> bool:
+    """Return whether a rewritten query names a table that is neither in the catalog nor in a WITH clause."""
+    own_names = {cte["key"].lower() for node in walk(tree) for cte in node.get("cte_map", {}).get("map", ())}
+    for node in walk(tree):
+        match node:
+            case {"function_name": "topic" | "latest" | "records" | "events" | "program_table"}:
+                return True
+            case {"type": "BASE_TABLE", "schema_name": schema, "table_name": name} if schema != SCHEMA:
+                if name.lower() not in own_names and not name.startswith("pg_"):
+                    return True
+    return False
 
 
 def _used(values: Mapping[str, Any], numbers: set[int]) -> dict[str, Any]:

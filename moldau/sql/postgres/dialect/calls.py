@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from sqlglot import exp
 
 from moldau.sql.postgres.dialect.context import unchanged
@@ -127,9 +125,7 @@ def _call(node: exp.Anonymous | exp.Window | exp.Filter | exp.WithinGroup, scope
     if isinstance(node, exp.Anonymous) and (value := _construct(call, scope)):
         return value
     if not has_rule(call):
-        # With NULL in place of a window function, DuckDB need not check the query's grouping.
-        probes = [typed("NULL", value.type) if " OVER (" in value.sql else value for value in call.arguments]
-        return scope.bound(unchanged(call), unchanged(replace(call, arguments=tuple(probes))))
+        return scope.bound(unchanged(call))
     value, rule = scope.context.apply(call)
     if call.suffix not in value.sql:
         raise mismatch(f"{call.name} is not an aggregate or window function")
@@ -206,7 +202,9 @@ def _extract(node: exp.Extract, scope: Scope) -> Value:
 
 
 @translate.register
-def _call_with_keywords(node: exp.AtTimeZone | exp.Substring | exp.StrPosition | exp.Overlay | exp.Trim, scope: Scope) -> Value:
+def _call_with_keywords(
+    node: exp.AtTimeZone | exp.Substring | exp.StrPosition | exp.Overlay | exp.Trim, scope: Scope
+) -> Value:
     name, *parts = {
         "attimezone": ("timezone", "zone", "this"),
         "substring": ("substring", "this", "start", "length"),

@@ -28,6 +28,7 @@ from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
 from moldau.sql.postgres.dialect.predicates import junction, operation, repeatable, unified
 from moldau.sql.postgres.dialect.rules.patterns import with_escape
 from moldau.sql.postgres.dialect.scopes import Column, Scope
+from moldau.sql.postgres.dialect.table import VOLATILE
 from moldau.sql.postgres.dialect.type_names import cast_to, type_name
 
 # In PostgreSQL, these operators have one precedence, and group to the left.
@@ -49,7 +50,14 @@ _OTHER_OPERATORS: dict[type[exp.Expr], str] = {
     exp.JSONBDeleteAtPath: "#-",
     exp.Operator: "",
 }
-_ARITHMETIC: dict[type[exp.Expr], str] = {exp.Add: "+", exp.Sub: "-", exp.Mul: "*", exp.Div: "/", exp.Mod: "%", exp.Pow: "^"}
+_ARITHMETIC: dict[type[exp.Expr], str] = {
+    exp.Add: "+",
+    exp.Sub: "-",
+    exp.Mul: "*",
+    exp.Div: "/",
+    exp.Mod: "%",
+    exp.Pow: "^",
+}
 _BINARY: dict[type[exp.Expr], str] = {
     **_OTHER_OPERATORS,
     **_ARITHMETIC,
@@ -118,15 +126,13 @@ def _binary(node: exp.Expr, scope: Scope) -> Value:
         raise unsupported(f"another operator after {symbol}", "add parentheses")
     left = translate(node.this, scope)
     if isinstance(right, exp.Any | exp.All):
-        return _quantified(node, symbol, right.key.upper(), left, right.this, scope)
+        return _quantified(symbol, right.key.upper(), left, right.this, scope)
     if isinstance(right, exp.Anonymous) and right.name.upper() in ("ALL", "SOME") and len(right.expressions) == 1:
-        return _quantified(node, symbol, right.name.upper().replace("SOME", "ANY"), left, right.expressions[0], scope)
+        return _quantified(symbol, right.name.upper().replace("SOME", "ANY"), left, right.expressions[0], scope)
     return operation(symbol, left, translate(right, scope), scope)
 
 
-def _quantified(node: exp.Expr, symbol: str, quantifier: str, left: Value, right: exp.Expr, scope: Scope) -> Value:
-    if symbol in ("~", "~*") and isinstance(node.parent, exp.Not):  # sqlglot has the same tree for !~ and NOT
-        raise unsupported(f"a negated {symbol} {quantifier}", f"write NOT (... {symbol} ANY (...))")
+def _quantified(symbol: str, quantifier: str, left: Value, right: exp.Expr, scope: Scope) -> Value:
     if isinstance(right, exp.Query):
         return predicates.over_query(symbol, quantifier, left, scope.query(right), scope)
     if isinstance(array := right.unnest(), exp.Array):
@@ -218,9 +224,11 @@ def _is_distinct(node: exp.NullSafeEQ | exp.NullSafeNEQ, scope: Scope) -> Value:
 def _between(node: exp.Between, scope: Scope) -> Value:
     require_only(node, "this", "low", "high", "symmetric")
     value, low, high = (translate(node.args[part], scope) for part in ("this", "low", "high"))
+    if VOLATILE.search(value.sql) and not node.args.get("symmetric"):
+        return Value("({} BETWEEN {} AND {})".format(*unified([value, low, high], scope)), BOOL)
 
     def is_within(start: Value, end: Value) -> Value:
-        return junction("AND", [operation(">=", value, start, scope), operation("<=", value, end, scope)])
+        return junction("AND", [operation(">=", repeatable(value), start, scope), operation("<=", value, end, scope)])
 
     if node.args.get("symmetric"):
         return junction("OR", [is_within(low, high), is_within(high, low)])

@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from sqlglot import exp
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
-from moldau.sql.postgres.dialect.model import NAME, Type, Value
+from moldau.sql.postgres.dialect.model import NAME, Type, Value, adopted
 from moldau.sql.postgres.dialect.parsing import name_of
 from moldau.sql.postgres.dialect.scopes import Column, Scope, Source, distinct_names, find_column
 from moldau.sql.postgres.dialect.type_names import type_name
@@ -74,7 +74,8 @@ def field_of(value: Value, name: str, scope: Scope) -> Value:
     if value.type.duckdb == "JSON":
         scope.binding.reads_json_members = True
         return Value(sql, Type("native", "JSON"))
-    return scope.bound(sql, f"(CAST(NULL AS {value.type.duckdb})).{quoted(name)}")
+    probe = f"SELECT (item).{quoted(name)} FROM (SELECT CAST(NULL AS {value.type.duckdb}) AS item)"
+    return adopted(sql, scope.binding.describe(probe)[0][1])
 
 
 def row_of(columns: Sequence[Column]) -> Value:

@@ -20,7 +20,7 @@ LAMBDA = "lambda "
 _DIALECT = Postgres()
 _LOOKAHEAD = 5
 _QUERY_STARTS = ("SELECT", "WITH", "VALUES", "TABLE", "FROM", "(")
-_DUCKDB_CLAUSES = {("COLUMNS", "("), ("PIVOT", "("), ("UNPIVOT", "("), ("USING", "SAMPLE")}
+_DUCKDB_CLAUSES = {("COLUMNS", "("), ("PIVOT", "("), ("UNPIVOT", "("), ("USING", "SAMPLE"), ("MAP", "{")}
 _INTERVAL_FIELDS = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
 # These functions have keywords between their arguments.
 _SPECIAL_SYNTAX = ("CAST", "TRY_CAST", "EXTRACT", "OVERLAY", "POSITION", "SUBSTRING", "TRIM")
@@ -39,8 +39,12 @@ def _operator(symbol: str) -> Callable[..., exp.Operator]:
 
 class _Parser(PostgresParser):
     FUNCTIONS: ClassVar[dict[str, Any]] = {}
-    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {name: PostgresParser.FUNCTION_PARSERS[name] for name in _SPECIAL_SYNTAX}
-    JSON_OPERATORS: ClassVar[dict[TokenType, Any]] = {token: _operator(symbol) for token, symbol in _JSON_OPERATORS.items()}
+    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
+        name: PostgresParser.FUNCTION_PARSERS[name] for name in _SPECIAL_SYNTAX
+    }
+    JSON_OPERATORS: ClassVar[dict[TokenType, Any]] = {
+        token: _operator(symbol) for token, symbol in _JSON_OPERATORS.items()
+    }
     LAMBDAS: ClassVar[dict[TokenType, Any]] = {TokenType.FARROW: PostgresParser.LAMBDAS[TokenType.FARROW]}
 
 
@@ -88,8 +92,10 @@ def require_only(node: exp.Expr, *parts: str) -> None:
             raise unsupported(f'"{part.strip("_")}" in {excerpt(node)}')
 
 
-def excerpt(node: exp.Expr) -> str:
-    """Return the start of a node's SQL, for an error message."""
+def excerpt(node: exp.Expr | None) -> str:
+    """Return the start of a node's SQL, for an error message. sqlglot has None for some missing operands."""
+    if node is None:
+        return "an operator without an operand"
     return shorten(node.sql(_DIALECT, unsupported_level=ErrorLevel.IGNORE), 80)
 
 
@@ -127,10 +133,19 @@ def _replacement(tokens: list[Token], words: list[str]) -> tuple[int, list[Token
             return 2, []
         case ["INTERVAL", "'", following, *_] if following.removesuffix("S") not in _INTERVAL_FIELDS:
             return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
-        case [_, "'", *_] if first.token_type in _Parser.TYPE_TOKENS and words[0] not in ("INTERVAL", "NULL"):
+        case [_, "'", *_] if first.token_type in _Parser.TYPE_TOKENS and words[0] not in ("INTERVAL", "NULL", "RANGE"):
             return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
         case [_, "WITH" | "WITHOUT", "TIME", "ZONE", "'", *_]:
             return 5, enclosed(tokens[:5])
+        case ["[", ":", *_]:
+            return 1, [first, token(TokenType.NUMBER, "1")]
+        # sqlglot would give ~~ the precedence of LIKE, and would negate the whole of `!~ ANY`.
+        case ["!", "~" | "~*" | "~~" | "~~*" as symbol, *_]:
+            return 2, [token(TokenType.OPERATOR, "OPERATOR"), *enclosed([token(TokenType.VAR, f"!{symbol}")])]
+        case ["~~" | "~~*", *_]:
+            return 1, [token(TokenType.OPERATOR, "OPERATOR"), *enclosed([first])]
+        case ['"', "(", *_] if first.text == "position":  # sqlglot would swap the arguments
+            raise unsupported('"position" as an ordinary function', "use strpos")
         case ["UNNEST", "(", *_]:
             return 1, [token(TokenType.VAR, "unnest")]
         case ["/", "/", *_]:

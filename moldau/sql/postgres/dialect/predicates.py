@@ -9,6 +9,7 @@ from moldau.sql.postgres.dialect.model import (
     BOOL,
     FLOAT4,
     FLOAT8,
+    INTERVAL,
     JSON,
     JSONB,
     NULL,
@@ -31,6 +32,8 @@ def operation(symbol: str, left: Value, right: Value, scope: Scope) -> Value:
         return _row_comparison(symbol, _field_pairs(left, right), scope)
     if "native" not in (left.type.name, right.type.name):
         return scope.context.call(symbol, left, right)
+    if (left.fields or right.fields) and symbol not in _COMPARISONS:
+        raise unsupported(f"{symbol} with a row", "use its fields")
     if symbol in _JSON_OPERATORS or JSONB in (left.type, right.type):
         return scope.context.call(symbol, as_json(left), as_json(right))
     if left.type.duckdb == "JSON" and symbol.lstrip("!").startswith("~"):
@@ -59,7 +62,9 @@ def unified(values: Sequence[Value], scope: Scope) -> list[Value]:
     """Convert values to their common type. DuckDB chooses it if one of them has a type that PostgreSQL lacks."""
     if all(value.type.name != "native" for value in values):
         return scope.context.unify(values)
-    kind = scope.bound(f"coalesce({', '.join(f'CAST(NULL AS {value.type.duckdb})' for value in values if not value.is_null)})").type
+    kind = scope.bound(
+        f"coalesce({', '.join(f'CAST(NULL AS {value.type.duckdb})' for value in values if not value.is_null)})"
+    ).type
     return [Value(value.sql, kind) for value in values]
 
 
@@ -102,7 +107,9 @@ def overlaps(left: Value, right: Value, scope: Scope) -> Value:
 
 def in_list(value: Value, items: Sequence[Value], scope: Scope) -> Value:
     """Translate IN with a list of expressions."""
-    has_mixed_floats = any(item.type == FLOAT4 for item in [value, *items]) and any(item.literal is None for item in items)
+    has_mixed_floats = any(item.type == FLOAT4 for item in [value, *items]) and any(
+        item.literal is None for item in items
+    )
     if len(items) < 2 or value.fields or value.type == JSONB or has_mixed_floats:
         return junction("OR", (operation("=", repeatable(value), item, scope) for item in items))
     value, *items = unified([value, *items], scope)

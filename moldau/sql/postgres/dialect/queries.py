@@ -65,7 +65,9 @@ class DialectQueries:
     def query(self, text: str, values: Sequence[Any], zone: str) -> Result:
         """Run a query with the values of `$1`, `$2` and so on."""
         try:
-            parameters = {number: read_parameter(self._database.duckdb, value) for number, value in enumerate(values, 1)}
+            parameters = {
+                number: read_parameter(self._database.duckdb, value) for number, value in enumerate(values, 1)
+            }
         except duckdb.Error as error:
             raise QueryError(str(error)) from None
         prefix = _explain_prefix(text)

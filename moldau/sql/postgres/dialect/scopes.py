@@ -102,7 +102,9 @@ class Scope:
             kind = element if index == 0 or is_reduction else INT8
             variable = f"pg_variable_{depth}_{index}"
             inner.columns.append(Column(name, Value(variable, kind)))
-            inner.sources.append(Source("", f"{variable}_stub", [], f"SELECT NULL::{kind.duckdb} AS {variable}"))
+            inner.sources.append(
+                Source("", f"{variable}_stub", inner.columns[-1:], f"SELECT NULL::{kind.duckdb} AS {variable}")
+            )
         return inner, ", ".join(column.value.sql for column in inner.columns)
 
     def levels(self) -> Iterator[Scope]:
@@ -134,9 +136,11 @@ class Scope:
             name += "_"
         return quoted(name)
 
-    def bound(self, sql: str, probe: str = "") -> Value:
-        """Return an expression with the type that DuckDB gives it, or that DuckDB gives the expression `probe`."""
-        columns = self.describe(probe or sql, " GROUP BY ALL" if " OVER (" not in sql and "unnest" not in sql else "")
+    def bound(self, sql: str) -> Value:
+        """Return an expression with the type that DuckDB gives it."""
+        # Grouping by every column allows any mix of columns and aggregates.
+        keys = [column.value.sql for level in self.levels() for source in level.sources for column in source.columns]
+        columns = self.describe(sql, f" GROUP BY ({', '.join(key for key in keys if key in sql)})")
         if len(columns) != 1:
             raise mismatch("an expression must have exactly one column; select the fields by name")
         return adopted(sql, columns[0][1])

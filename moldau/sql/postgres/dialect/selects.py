@@ -76,7 +76,9 @@ def _select(node: exp.Select, scope: Scope) -> Relation:
         columns.append(Column(UNNAMED, NULL))
     for keyword in ("where", "group", "having", "qualify"):
         if clause := node.args.get(keyword):
-            clauses += _group(clause, scope) if keyword == "group" else f" {keyword.upper()} {condition(clause.this, scope)}"
+            clauses += (
+                _group(clause, scope) if keyword == "group" else f" {keyword.upper()} {condition(clause.this, scope)}"
+            )
     return Relation(f"SELECT {_distinct(node, scope)}{select_list(columns)}{clauses}", columns)
 
 
@@ -209,7 +211,9 @@ def _combined(node: exp.Expr, left: Relation, right: Relation, scope: Scope) -> 
         first, second = unified([value, seconds[index].value], scope)
         firsts[index] = Column(name, first if keyword == "UNION ALL" else comparable(first))
         seconds[index] = Column(name, second)
-    return Relation(f"({_converted(left, firsts)}) {keyword} ({_converted(right, seconds)})", references("pg_rows", firsts))
+    return Relation(
+        f"({_converted(left, firsts)}) {keyword} ({_converted(right, seconds)})", references("pg_rows", firsts)
+    )
 
 
 def _converted(query: Relation, columns: list[Column]) -> str:

@@ -169,7 +169,8 @@ def _function(node: exp.Expr, scope: Scope) -> str:
     is_numbered = bool(node.args.get("ordinality"))
     if call.name != "unnest" and not has_rule(call):
         sql = unchanged(call) + (" WITH ORDINALITY" if is_numbered else "")
-        return _bound_table(sql, scope.describe("pg_rows.*", f", {sql} AS pg_rows"), call.name, node, scope)
+        alias = scope.new_alias(_name(node, call.name))  # DuckDB may name the only column after it
+        return _bound_table(sql, scope.describe(f"{alias}.*", f", {sql} AS {alias}"), call.name, node, scope)
     calls = [call]
     if call.name == "unnest":
         calls = [replace(call, arguments=(argument,)) for argument in call.arguments] or calls
@@ -198,6 +199,8 @@ def _rows(call: Call, name: str, scope: Scope) -> tuple[str, list[Column]]:
     if not rule.result.startswith("setof "):
         return f"[{rows}]", [Column(name, rows)]
     if len(rule.columns) > 1:
-        return rows.sql, [Column(field, Value(f"(unnest({rows})).{quoted(field)}", kind)) for field, kind in rule.columns]
+        return rows.sql, [
+            Column(field, Value(f"(unnest({rows})).{quoted(field)}", kind)) for field, kind in rule.columns
+        ]
     name, kind = rule.columns[0] if rule.columns else (name, element_type(rows.type))
     return rows.sql, [Column(name, Value(f"unnest({rows})", kind))]

@@ -13,7 +13,7 @@ from moldau.sql.postgres.dialect import rules
 from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.expressions import resolved
-from moldau.sql.postgres.dialect.model import JSONB, TEXT, Type, Value
+from moldau.sql.postgres.dialect.model import INTERVAL, JSONB, TEXT, Type, Value
 from moldau.sql.postgres.dialect.names import truncated
 from moldau.sql.postgres.dialect.parameters import Parameter, parameter_value
 from moldau.sql.postgres.dialect.predicates import as_json
@@ -70,7 +70,9 @@ def _output(value: Value, context: Context) -> Value:
 
 
 def _type_name(kind: Type) -> str:
-    """Return DuckDB's name of a type, or PostgreSQL's name if clients would otherwise see another type."""
+    """Return DuckDB's name of a type, or PostgreSQL's name if clients would otherwise see another type or text."""
+    if INTERVAL in (kind, kind.element):
+        return POSTGRES_PREFIX + kind.name
     if kind.name == "native" or postgres_type(kind.duckdb).oid == postgres_type(POSTGRES_PREFIX + kind.name).oid:
         return kind.duckdb
     return POSTGRES_PREFIX + kind.name

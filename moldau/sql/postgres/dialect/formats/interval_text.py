@@ -38,7 +38,7 @@ _UNIT_DAYS = {"day": 1, "week": 7}
 _NUMBER = r"[+-]?(?:\d{1,19}(?:\.\d*)?|\.\d+)"
 _TERM = re.compile(rf"\s*(?:([+-]?)(\d+):([0-5]?\d)(?::([0-5]?\d(?:\.\d*)?))?(?!\S)|({_NUMBER})\s*([a-z]+|$))")
 _ISO = re.compile(
-    "P(?:({0})Y)?(?:({0})M)?(?:({0})W)?(?:({0})D)?(?:T(?:({0})H)?(?:({0})M)?(?:({0})S)?)?".format(_NUMBER)
+    f"P(?:({_NUMBER})Y)?(?:({_NUMBER})M)?(?:({_NUMBER})W)?(?:({_NUMBER})D)?(?:T(?:({_NUMBER})H)?(?:({_NUMBER})M)?(?:({_NUMBER})S)?)?"
 )
 _ISO_UNITS = ("year", "month", "week", "day", "hour", "minute", "second")
 

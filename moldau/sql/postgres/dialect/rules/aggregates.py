@@ -22,6 +22,7 @@ from moldau.sql.postgres.dialect.table import Call, checked, rule, same
 
 _EXACT = "int2|int4|int8|numeric"
 _SPREADS = ("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop")
+_REGRESSIONS = ("corr", "covar_pop", "covar_samp", "regr_avgx", "regr_avgy", "regr_slope", "regr_intercept", "regr_r2")
 
 same("count() -> int8", "count(any) -> int8", "bool_and(bool) -> bool", "bool_or(bool) -> bool")
 same("sum(int2|int4) -> int8", "sum(float4|float8) -> $1", "avg(float4|float8) -> float8")
@@ -31,10 +32,6 @@ for _name in ("min", "max"):
     same(f"{_name}({_EXACT}|float4|float8|text|date|time|timestamp|timestamptz|interval|anyarray) -> $1")
 for _name in ("bit_and", "bit_or", "bit_xor"):
     same(f"{_name}(int2|int4|int8) -> $1")
-for _name in _SPREADS:
-    same(f"{_name}(float4|float8) -> float8")
-for _name in ("covar_pop", "covar_samp", "regr_avgx", "regr_avgy"):
-    same(f"{_name}(float8, float8) -> float8")
 for _name in ("first_value", "last_value", "lag", "lead", "any_value"):
     same(f"{_name}(anyelement) -> anyelement")
 for _name in ("lag", "lead"):
@@ -53,18 +50,22 @@ def _every(call: Call) -> str:
     return call.aggregate("bool_and", *call.arguments)
 
 
-@rule(*(f"{name}(float8, float8) -> float8" for name in ("corr", "regr_slope", "regr_intercept", "regr_r2")))
-def _regression(call: Call) -> str:
-    """Return NULL for finite values that do not vary, where DuckDB returns NaN."""
-    is_undefined = f"NOT isfinite({unchanged(call)}) AND isfinite({call.aggregate('covar_pop', *call.arguments)})"
-    return f"if({is_undefined}, NULL, {unchanged(call)})"
+@rule(*(f"{name}(float4|float8) -> float8" for name in _SPREADS))
+@rule(*(f"{name}(float8, float8) -> float8" for name in _REGRESSIONS))
+def _float_statistic(call: Call) -> str:
+    """Return NULL where the result is undefined because the values do not vary. DuckDB returns NaN there."""
+    finite = checked("NOT isfinite({0})", f"{call.name} of NaN or infinity is not supported; filter them out", "{0}")
+    result = call.aggregate(call.name, *(fill(finite, value) for value in call.arguments))
+    return f"nullif({result}, 'NaN')"
 
 
 @rule("sum(int8|numeric) -> numeric", "sum(interval) -> interval")
 def _sum(call: Call) -> Value:
     [value] = call.arguments
     if value.type != INTERVAL:
-        return typed(call.aggregate("sum", value), numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
+        return typed(
+            call.aggregate("sum", value), numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded)
+        )
     _reject_distinct(call)
     return interval_of(*(call.aggregate("sum", part) for part in interval_parts(value)))
 
@@ -102,7 +103,9 @@ def _percentile(call: Call) -> str:
         picked = "pg_group.items[CAST(if(pg_fraction = 0, 1, ceil(pg_fraction * len(pg_group.items))) AS BIGINT)]"
     else:
         position = "(pg_fraction * (len(pg_group.items) - 1))"
-        low, high = (Value(f"pg_group.items[CAST({end}({position}) AS BIGINT) + 1]", value.type) for end in ("floor", "ceil"))
+        low, high = (
+            Value(f"pg_group.items[CAST({end}({position}) AS BIGINT) + 1]", value.type) for end in ("floor", "ceil")
+        )
         step = apply("*", apply("-", high, low), Value(f"({position} % 1)", FLOAT8))
         picked = f"if({position} % 1 = 0, {low}, {apply('+', low, step)})"
     picked = checked("pg_fraction NOT BETWEEN 0 AND 1", "a percentile must be between 0 and 1", picked)

@@ -55,7 +55,13 @@ def interval_of(months: str, days: str, microseconds: str) -> Value:
 def _scale(call: Call) -> str:
     interval, factor = call.arguments if call.arguments[0].type == INTERVAL else call.arguments[::-1]
     scaled = f"CAST(py_scale_interval({_listed('{0}')}, {{1}}, {call.name == '/'}) AS INTERVAL)"
-    return fill(scaled if call.name == "/" else f"if({{1}} = TRY_CAST({{1}} AS INTEGER), {{0}} * CAST({{1}} AS BIGINT), {scaled})", interval, factor)
+    return fill(
+        scaled
+        if call.name == "/"
+        else f"if({{1}} = TRY_CAST({{1}} AS INTEGER), {{0}} * CAST({{1}} AS BIGINT), {scaled})",
+        interval,
+        factor,
+    )
 
 
 @rule(*(f"justify_{unit}(interval) -> interval" for unit in ("hours", "days", "interval")))
@@ -116,7 +122,9 @@ def py_interval_text(months: int, days: int, microseconds: int) -> str:
 @python_function("BIGINT", "BIGINT", "BIGINT", "DOUBLE", "BOOLEAN", result="VARCHAR")
 def py_scale_interval(months: int, days: int, microseconds: int, factor: float, divides: bool) -> str:
     """Multiply or divide an interval. Fractions go to the next smaller part, rounded to six places on each step."""
-    exact_months, exact_days, exact_us = (part / factor if divides else part * factor for part in (months, days, microseconds))
+    exact_months, exact_days, exact_us = (
+        part / factor if divides else part * factor for part in (months, days, microseconds)
+    )
     extra_days = round(math.fmod(exact_months, 1) * MONTH_DAYS * 1e6) / 1e6
     extra_us = round((math.fmod(exact_days, 1) + extra_days - int(extra_days)) * 86_400 * 1e6)
     carried_days, extra_us = divided(extra_us, DAY_US)

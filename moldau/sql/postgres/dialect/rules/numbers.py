@@ -47,13 +47,21 @@ for _name in ("sin", "cos", "tan"):
 for _name in ("asin", "acos"):
     rewritten(f"{_name}(float8) -> float8", checked("abs({0}) > 1", "input is out of range", f"{_name}({{0}})"))
 for _name in ("ln", "log", "log10"):
-    rewritten(f"{_name}(float8) -> float8", checked("{0} <= 0", "a logarithm needs a positive number", f"{_name}({{0}})"))
+    rewritten(
+        f"{_name}(float8) -> float8", checked("{0} <= 0", "a logarithm needs a positive number", f"{_name}({{0}})")
+    )
 for _name in ("sqrt", "|/"):
-    rewritten(f"{_name}(float8) -> float8", checked("{0} < 0", "cannot take square root of a negative number", "sqrt({0})"))
+    rewritten(
+        f"{_name}(float8) -> float8", checked("{0} < 0", "cannot take square root of a negative number", "sqrt({0})")
+    )
 for _name in ("power", "pow", "^"):
     rewritten(
         f"{_name}(float8, float8) -> float8",
-        checked("isfinite({0} + {1}) AND NOT isfinite(pow({0}, {1}))", "the power is undefined or too large", "pow({0}, {1})"),
+        checked(
+            "isfinite({0} + {1}) AND NOT isfinite(pow({0}, {1}))",
+            "the power is undefined or too large",
+            "pow({0}, {1})",
+        ),
     )
 same(f"~({_INTEGER}) -> $1", "gcd(int4|int8, $1) -> $1", "lcm(int4|int8, $1) -> $1")
 same("pi() -> float8", "random() -> float8", "atan2(float8, float8) -> float8")
@@ -64,7 +72,9 @@ for _symbol in ("<<", ">>"):
     rewritten(f"{_symbol}(int8, int4) -> int8", f"{{0}} {_symbol} ({{1}} & 63)")
 rewritten("||/(float8) -> float8", "cbrt({0})")
 rewritten("degrees(float8) -> float8", "{0} // radians(1)")
-rewritten("exp(float8) -> float8", checked("isfinite({0}) AND exp({0}) IN (0, 'inf')", "value out of range", "exp({0})"))
+rewritten(
+    "exp(float8) -> float8", checked("isfinite({0}) AND exp({0}) IN (0, 'inf')", "value out of range", "exp({0})")
+)
 rewritten("round(float8) -> float8", "if(abs({0} - trunc({0})) = 0.5, round({0} * 0.5) * 2, round({0}))")
 
 
@@ -82,8 +92,12 @@ def _width_bucket(call: Call) -> str:
         "CASE WHEN {2} IS NULL THEN NULL WHEN sign({0}) = -sign({1}) THEN 0 WHEN abs({0}) >= abs({1}) THEN {2} + 1 "
         "WHEN abs({0}) < abs({1}) THEN least({3} + 1, {2}) END"
     )
-    message = "width_bucket needs a positive count and two different bounds"
-    return checked(f"{count} <= 0 OR {width} = 0", message, template.format(distance, width, count, bucket))
+    message = "width_bucket needs a number, two different finite bounds and a positive count"
+    return checked(
+        f"{count} <= 0 OR {width} = 0 OR NOT isfinite({width}) OR isnan({value})",
+        message,
+        template.format(distance, width, count, bucket),
+    )
 
 
 @cast_rule(f"{_INTEGER}|{_FLOAT}", f"{_INTEGER}|{_FLOAT}")
@@ -116,7 +130,9 @@ def _text_to_integer(_context: Context, value: Value, _target: Type) -> str:
 
 @cast_rule("text", "bool")
 def _text_to_boolean(_context: Context, value: Value, _target: Type) -> str:
-    whens = (rf"WHEN regexp_full_match({{0}}, '(?i)\s*({words})\s*') THEN {truth}" for words, truth in _BOOLEAN_TEXT.items())
+    whens = (
+        rf"WHEN regexp_full_match({{0}}, '(?i)\s*({words})\s*') THEN {truth}" for words, truth in _BOOLEAN_TEXT.items()
+    )
     return fill(f"CASE {' '.join(whens)} ELSE py_fail('invalid input syntax for type boolean: ' || {{0}}) END", value)
 
 

@@ -37,7 +37,13 @@ _SIGNIFICANT_DIGITS = 16
 _MATH = decimal.Context(prec=160, rounding=decimal.ROUND_HALF_UP, Emax=1000, Emin=-1000)
 _QUICK_MATH = decimal.Context(prec=45, Emax=1000, Emin=-1000)
 _NUMBER = re.compile(r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?\s*", re.ASCII)
-_FUNCTIONS = {"sqrt": _QUICK_MATH.sqrt, "exp": _QUICK_MATH.exp, "ln": _QUICK_MATH.ln, "log": _QUICK_MATH.log10, "log10": _QUICK_MATH.log10}
+_FUNCTIONS = {
+    "sqrt": _QUICK_MATH.sqrt,
+    "exp": _QUICK_MATH.exp,
+    "ln": _QUICK_MATH.ln,
+    "log": _QUICK_MATH.log10,
+    "log10": _QUICK_MATH.log10,
+}
 
 
 def digits_of(value: Value) -> str:
@@ -62,7 +68,9 @@ def _multiply(call: Call) -> Value:
     scale = left.type.scale + right.type.scale
     if scale > _PRODUCT_SCALE_MAX:
         return typed(f"py_multiply({digits_of(left)}, {digits_of(right)})", INEXACT)
-    kind = numeric(left.type.precision + right.type.precision, scale, is_padded=left.type.is_padded or right.type.is_padded)
+    kind = numeric(
+        left.type.precision + right.type.precision, scale, is_padded=left.type.is_padded or right.type.is_padded
+    )
     # Without the cast, DuckDB would limit the product of two short numbers to 18 digits.
     return typed(f"{typed(left, numeric(kind.precision, left.type.scale))} * {right}", kind)
 
@@ -89,7 +97,9 @@ def _whole_number(call: Call) -> Value:
     [value] = call.arguments
     # Dashboards put each row into a bucket with floor(extract(epoch FROM time) / 300), so that must not need Python.
     if call.name == "floor" and value.quotient_of and max(part.type.scale for part in value.quotient_of) <= 6:
-        return _divided_units("{0} // {1} - CAST(sign({0} % {1}) = -sign({1}) AS INTEGER)", call.context, *value.quotient_of)
+        return _divided_units(
+            "{0} // {1} - CAST(sign({0} % {1}) = -sign({1}) AS INTEGER)", call.context, *value.quotient_of
+        )
     return typed(unchanged(call), numeric(value.type.precision - value.type.scale + 1, 0))
 
 
@@ -99,7 +109,11 @@ def _round(call: Call) -> Value:
     whole_digits = value.type.precision - value.type.scale + 1
     if places.literal is None or not 0 <= int(places.literal) < DIGITS_MAX:
         is_whole = places.literal is not None and int(places.literal) < 0
-        kind = numeric(whole_digits, 0) if is_whole else numeric(whole_digits + value.type.scale, value.type.scale, is_padded=True)
+        kind = (
+            numeric(whole_digits, 0)
+            if is_whole
+            else numeric(whole_digits + value.type.scale, value.type.scale, is_padded=True)
+        )
         return typed(f"py_round({digits_of(value)}, {places}, {call.name == 'trunc'})", kind)
     scale = int(places.literal)
     return typed(f"{call.name}({value}, {scale})", numeric(whole_digits + scale, scale))
@@ -238,8 +252,9 @@ def py_power(base_text: str, exponent_text: str) -> str:
 def py_logarithm(base: str, text: str) -> str:
     """Return the logarithm to a base."""
     divisor = _defined("log", lambda: _QUICK_MATH.ln(Decimal(base)))
-    result = _defined("log", lambda: _QUICK_MATH.divide(_QUICK_MATH.ln(Decimal(text)), divisor))
-    return _rounded(result, _SIGNIFICANT_DIGITS - _magnitude(result))
+    dividend = _defined("log", lambda: _QUICK_MATH.ln(Decimal(text)))
+    result = _defined("log", lambda: _QUICK_MATH.divide(dividend, divisor))
+    return _rounded(result, _SIGNIFICANT_DIGITS - _magnitude(dividend) + _magnitude(divisor))
 
 
 def _defined(name: str, compute: Callable[[], Decimal]) -> Decimal:

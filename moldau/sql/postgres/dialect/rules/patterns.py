@@ -105,11 +105,14 @@ def py_replacement(text: str, group_count: int) -> str:
 def _split(call: Call) -> str:
     """Mark the matches with a zero byte, because DuckDB's own split lets ^ match again after each of them."""
     text, separator, *_ = call.arguments
+    flags = _flags(call, 2, "i")
     if separator.literal == "":
-        return f"split({text}, '')"
-    pattern, _groups = _extraction(call, "g" + _flags(call, 2, "i"))
+        return fill("if({0} = '', [''], split({0}, ''))", text)
+    pattern, _groups = _extraction(call, "g" + flags)
     template = "split(regexp_replace({0}, {1}, chr(0), 'g'), chr(0))"
-    return fill(checked("contains({0}, chr(0))", "the text has a zero byte; use string_split_regex", template), text, pattern)
+    return fill(
+        checked("contains({0}, chr(0))", "the text has a zero byte; use string_split_regex", template), text, pattern
+    )
 
 
 def _flags(call: Call, index: int, allowed: str) -> str:

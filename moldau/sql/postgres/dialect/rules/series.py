@@ -11,15 +11,25 @@ from moldau.sql.postgres.dialect.model import (
     string,
     typed,
 )
+from moldau.sql.postgres.dialect.rules.intervals import interval_parts
 from moldau.sql.postgres.dialect.table import Call, checked, rewritten, rule, same
 
 _ZERO_STEP = "step size cannot equal zero"
+_TIMES = checked("epoch_us({2}) = 0", _ZERO_STEP, "generate_series({0}, {1}, {2})")
 
 same("generate_series(int4|int8, $1) -> setof $1")
-rewritten("generate_series(int4|int8, $1, $1) -> setof $1", checked("{2} = 0", _ZERO_STEP, "generate_series({0}, {1}, {2})"))
 rewritten(
-    "generate_series(timestamp|timestamptz, $1, interval) -> setof $1",
-    checked("epoch_us({2}) = 0", _ZERO_STEP, "generate_series({0}, {1}, {2})"),
+    "generate_series(int4|int8, $1, $1) -> setof $1", checked("{2} = 0", _ZERO_STEP, "generate_series({0}, {1}, {2})")
+)
+rewritten("generate_series(timestamp, $1, interval) -> setof $1", _TIMES)
+# DuckDB adds the parts of a step in another order, which matters when the UTC offset changes.
+rewritten(
+    "generate_series(timestamptz, $1, interval) -> setof $1",
+    checked(
+        " + ".join(f"abs(sign({part}))" for part in interval_parts("{2}")) + " > 1",
+        "a step that mixes months, days and hours is not supported with time zones; cast the bounds to timestamp",
+        _TIMES,
+    ),
 )
 
 

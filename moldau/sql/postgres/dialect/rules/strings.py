@@ -34,7 +34,10 @@ rewritten("position(text, text) -> int4", "strpos({0}, {1})")
 rewritten("chr(int4) -> text", checked("{0} = 0", "null character not permitted", "chr({0})"))
 rewritten("to_hex(int4) -> text", "lower(hex({0} & 4294967295))")
 rewritten("to_hex(int8) -> text", "lower(hex({0}))")
-rewritten("upper(text) -> text", "if(contains({0}, 'ß'), array_to_string([upper(pg_part) FOR pg_part IN split({0}, 'ß')], 'ß'), upper({0}))")
+rewritten(
+    "upper(text) -> text",
+    "if(contains({0}, 'ß'), array_to_string([upper(pg_part) FOR pg_part IN split({0}, 'ß')], 'ß'), upper({0}))",
+)
 rewritten("reverse(text) -> text", "array_to_string(list_reverse(split({0}, '')), '')")  # DuckDB reverses graphemes
 rewritten(
     "split_part(text, text, int4) -> text",
@@ -47,7 +50,10 @@ for _name in ("btrim", "ltrim", "rtrim"):  # by default, DuckDB also trims other
     rewritten(f"{_name}(text, text) -> text", f"{_name.removeprefix('b')}({{0}}, {{1}})")
 for _name in ("lpad", "rpad"):
     rewritten(f"{_name}(text, int4) -> text", f"{_name}({{0}}, {{1}}, ' ')")
-    rewritten(f"{_name}(text, int4, text) -> text", f"if({{2}} = '' AND {{1}} > 0, left({{0}}, {{1}}), {_name}({{0}}, {{1}}, {{2}}))")
+    rewritten(
+        f"{_name}(text, int4, text) -> text",
+        f"if({{2}} = '' AND {{1}} > 0, left({{0}}, {{1}}), {_name}({{0}}, {{1}}, {{2}}))",
+    )
 for _name in ("substr", "substring"):
     rewritten(f"{_name}(text, int4) -> text", _FROM)
     rewritten(f"{_name}(text, int4, int4) -> text", checked("{2} < 0", _NEGATIVE_LENGTH, _FROM_FOR))

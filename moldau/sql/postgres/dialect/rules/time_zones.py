@@ -22,7 +22,19 @@ from moldau.sql.postgres.dialect.table import Call, cast_rule, checked, fill, py
 # PostgreSQL reads these as fixed offsets, in hours. DuckDB would apply daylight saving time to some of them.
 _ABBREVIATIONS = {
     **dict.fromkeys(("UTC", "GMT", "Z", "WET", "ETC/UTC"), 0),
-    "CET": 1, "CEST": 2, "EET": 2, "EEST": 3, "JST": 9, "EDT": -4, "EST": -5, "CDT": -5, "CST": -6, "MDT": -6, "MST": -7, "PDT": -7, "PST": -8,
+    "CET": 1,
+    "CEST": 2,
+    "EET": 2,
+    "EEST": 3,
+    "JST": 9,
+    "EDT": -4,
+    "EST": -5,
+    "CDT": -5,
+    "CST": -6,
+    "MDT": -6,
+    "MST": -7,
+    "PDT": -7,
+    "PST": -8,
 }
 _POSIX_ZONE = re.compile(r"(?:UTC|GMT)?([+-]?)(\d\d?)(?::([0-5]\d))?")
 _CLOCK = r"(?P<hour>\d\d?):(?P<minute>\d\d?)(?::(?P<second>\d\d?)(?P<fraction>\.\d+)?)?"
@@ -58,7 +70,11 @@ def _at_time_zone(call: Call) -> str:
         return unchanged(call)
     else:
         offset = f"to_seconds({offset_s})"
-    return f"timezone('UTC', {moment}) + {offset}" if moment.type == TIMESTAMPTZ else f"timezone('UTC', {moment} - {offset})"
+    return (
+        f"timezone('UTC', {moment}) + {offset}"
+        if moment.type == TIMESTAMPTZ
+        else f"timezone('UTC', {moment} - {offset})"
+    )
 
 
 @cast_rule("date|timestamp|timestamptz", "date|timestamp|timestamptz")
@@ -75,7 +91,11 @@ def _to_text(_context: Context, value: Value, _target: Type) -> str:
 @cast_rule("text", "date|timestamp|timestamptz")
 def _from_text(context: Context, value: Value, target: Type) -> Value | str:
     if value.literal is None:
-        return fill(f"if(regexp_full_match({{0}}, {{1}}), {{0}}, py_moment({{0}}, '{target.name}'))", value, string(_PLAIN_MOMENT))
+        return fill(
+            f"if(regexp_full_match({{0}}, {{1}}), {{0}}, py_moment({{0}}, '{target.name}'))",
+            value,
+            string(_PLAIN_MOMENT),
+        )
     word = value.literal.strip().lower()
     if word == "now":
         return context.cast(context.call("now"), target)

@@ -10,6 +10,7 @@ from moldau.sql.postgres.dialect.model import (
     INTERVAL,
     TIME,
     TIMESTAMP,
+    TIMESTAMPTZ,
     Value,
     numeric,
     typed,
@@ -48,7 +49,9 @@ for _name in ("timestamp", "timestamptz"):
 for _name in ("now", "transaction_timestamp", "statement_timestamp"):
     rewritten(f"{_name}() -> timestamptz", "now()")
 # PostgreSQL rounds to microseconds after it has moved the origin to the year 2000.
-rewritten("to_timestamp(float8) -> timestamptz", "make_timestamptz(CAST(({0} - 946684800) * 1e6 AS BIGINT) + 946684800000000)")
+rewritten(
+    "to_timestamp(float8) -> timestamptz", "make_timestamptz(CAST(({0} - 946684800) * 1e6 AS BIGINT) + 946684800000000)"
+)
 
 
 @rule("+(timestamptz, interval) -> timestamptz", "+(interval, timestamptz) -> timestamptz")
@@ -77,7 +80,8 @@ def _truncate(call: Call) -> str:
     context = call.context
     local = context.call("timezone", *zone, moment) if zone else context.cast(moment, TIMESTAMP)
     if unit in UNIT_US and moment.type == TIMESTAMPTZ:
-        return fill(f"make_timestamptz(epoch_us({{0}}) - epoch_us(CAST({{1}} AS TIME)) % {UNIT_US[unit]})", moment, local)
+        start = f"make_timestamptz(epoch_us({{0}}) - epoch_us(CAST({{1}} AS TIME)) % {UNIT_US[unit]})"
+        return fill(f"if(isinf({{0}}), {{0}}, {start})", moment, local)
     if unit in UNIT_US:
         return f"date_trunc('{unit}', {moment})"
     if unit not in ("day", "week", *UNIT_MONTHS):
@@ -85,7 +89,9 @@ def _truncate(call: Call) -> str:
     start = f"date_trunc('{unit}', {local})"
     if unit in ("decade", "century", "millennium"):
         shift = f"to_years({int(unit != 'decade')})"  # a century starts with its year 1
-        start = fill(checked("year({0}) < 1", _BEFORE_YEAR_1, f"date_trunc('{unit}', {{0}} - {shift}) + {shift}"), local)
+        start = fill(
+            checked("year({0}) < 1", _BEFORE_YEAR_1, f"date_trunc('{unit}', {{0}} - {shift}) + {shift}"), local
+        )
     return context.call("timezone", *zone, typed(start, TIMESTAMP)).sql if zone else start
 
 
@@ -93,9 +99,9 @@ def _truncate(call: Call) -> str:
 @rule("date_bin(interval, timestamptz, timestamptz) -> timestamptz")
 def _bin(call: Call) -> str:
     rest = "((epoch_us({1}) - epoch_us({2})) % epoch_us({0}) + epoch_us({0})) % epoch_us({0})"
-    is_invalid = "year({0}) <> 0 OR month({0}) <> 0 OR epoch_us({0}) <= 0"
-    message = "date_bin needs a positive interval without months or years; use date_trunc for those"
-    return fill(checked(is_invalid, message, f"if(isinf({{1}}), {{1}}, {{1}} - to_microseconds({rest}))"), *call.arguments)
+    is_invalid = "year({0}) <> 0 OR month({0}) <> 0 OR epoch_us({0}) <= 0 OR isinf({1}) OR isinf({2})"
+    message = "date_bin needs finite times, and a positive interval without months or years; use date_trunc for those"
+    return fill(checked(is_invalid, message, f"{{1}} - to_microseconds({rest})"), *call.arguments)
 
 
 @rule(f"extract(text, {'|'.join(_FIELDS)}) -> numeric")
@@ -131,5 +137,7 @@ def _field(field: str, value: Value) -> str:
     if field == "epoch" and value.type == INTERVAL:  # a year has 365.25 days, and not 360
         template = f"(epoch_us({{0}}) + year({{0}}) * {DAY_US * 21 // 4})"
     elif field in ("epoch", *_YEAR_FIELDS) and value.type not in (INTERVAL, TIME):
-        template = checked(f"isinf({{0}}) OR {{0}} < CAST('0001-01-01' AS {value.type.duckdb})", _BEFORE_YEAR_1, template)
+        template = checked(
+            f"isinf({{0}}) OR {{0}} < CAST('0001-01-01' AS {value.type.duckdb})", _BEFORE_YEAR_1, template
+        )
     return fill(template, value)
