@@ -27,9 +27,8 @@ from moldau.sql.result import Result
 _CACHED_QUERIES_MAX = 256
 _CACHED_CHARACTERS_MAX = 10_000  # the syntax tree of a longer query would keep megabytes in the cache
 _EXPLAIN = re.compile(r"(?i)\s*EXPLAIN\s+(ANALY[SZ]E\s+)?")
-_CATALOG_NAME = re.compile(
-    rf"(?i)\b(pg_(?!catalog)\w+|information_schema|oid|reg(class|type|namespace|role|proc)|{'|'.join(FUNCTIONS - RULES.keys())})\b"
-)
+_CATALOG_WORDS = {r"pg_(?!catalog)\w+", "information_schema", "oid", "reg(class|type|namespace|role|proc)", *FUNCTIONS}
+_CATALOG_NAME = re.compile(rf"(?i)\b({'|'.join(_CATALOG_WORDS - RULES.keys())})\b")
 _PYTHON_ERROR = re.compile(r"Python exception occurred while executing the UDF: \w+: (.*)(?s:.*)")
 
 
@@ -140,7 +139,7 @@ class DialectQueries:
             raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
         for name in PYTHON_FUNCTIONS.keys() & set(re.findall(r"\bpy_\w+", sql)) - self._functions:
             function, parameters, result = PYTHON_FUNCTIONS[name]
-            types = list(map(engine.sqltype, parameters))
+            types: list[Any] = list(map(engine.sqltype, parameters))
             engine.create_function(name, _strict(function), types, engine.sqltype(result), null_handling=SPECIAL)
             self._functions.add(name)
 

@@ -256,10 +256,10 @@ def _recursive(name: str, cte: exp.Expr, scope: Scope) -> tuple[str, Relation]:
     require_only(body, "this", "expression", "distinct")
     start = scope.query(body.this)
     columns = []
-    for column, value in references("pg_rows", start.columns):
+    for column_name, value in references("pg_rows", start.columns):
         if value.type.name == "numeric":
             value = scope.context.cast(value, numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
-        columns.append(Column(column, resolved(value, scope)))
+        columns.append(Column(column_name, resolved(value, scope)))
     head = _declare(name, renamed(columns, cte), scope)
     query = _combined(body, _projected(start, columns), scope.query(body.expression), scope)
     for column, combined in zip(columns, query.columns, strict=True):

@@ -18,7 +18,7 @@ from moldau.sql.postgres.dialect.model import (
 )
 from moldau.sql.postgres.dialect.rules.intervals import interval_of, interval_parts
 from moldau.sql.postgres.dialect.rules.numerics import INEXACT, digits_of
-from moldau.sql.postgres.dialect.table import Call, checked, rule, same
+from moldau.sql.postgres.dialect.table import Call, checked, fill, rule, same
 
 _EXACT = "int2|int4|int8|numeric"
 _SPREADS = ("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop")
@@ -109,7 +109,8 @@ def _percentile(call: Call) -> str:
         step = apply("*", apply("-", high, low), Value(f"({position} % 1)", FLOAT8))
         picked = f"if({position} % 1 = 0, {low}, {apply('+', low, step)})"
     picked = checked("pg_fraction NOT BETWEEN 0 AND 1", "a percentile must be between 0 and 1", picked)
-    group = f"struct_pack(items := {_sorted_values(call)}, fractions := {fractions if fractions.type.element else f'[{fractions}]'})"
+    listed = fractions.sql if fractions.type.element else f"[{fractions}]"
+    group = f"struct_pack(items := {_sorted_values(call)}, fractions := {listed})"
     results = f"if(len(pg_group.items) > 0, list_transform(pg_group.fractions, lambda pg_fraction: {picked}), NULL)"
     return f"list_transform([{group}], lambda pg_group: {results})[1]{'' if fractions.type.element else '[1]'}"
 

@@ -47,8 +47,8 @@ def interval_parts(value: Value | str) -> tuple[str, str, str]:
 
 def interval_of(months: str, days: str, microseconds: str) -> Value:
     """Return the interval with these parts."""
-    sql = f"to_months({typed(months, INT4)}) + to_days({typed(days, INT4)}) + to_microseconds({typed(microseconds, INT8)})"
-    return Value(f"({sql})", INTERVAL)
+    calendar_parts = f"to_months({typed(months, INT4)}) + to_days({typed(days, INT4)})"
+    return Value(f"({calendar_parts} + to_microseconds({typed(microseconds, INT8)}))", INTERVAL)
 
 
 @rule("*(interval, float8) -> interval", "*(float8, interval) -> interval", "/(interval, float8) -> interval")

@@ -1,7 +1,7 @@
 """Translates the operators, functions and casts of numerics.
 
-A numeric is held in a DECIMAL, which has 38 digits and one scale for all rows. DuckDB adds and multiplies these exactly,
-but divides them as floats. Quotients, roots and logarithms are therefore computed in Python.
+A numeric is held in a DECIMAL, which has 38 digits and one scale for all rows. DuckDB adds and multiplies these
+exactly, but divides them as floats. Quotients, roots and logarithms are therefore computed in Python.
 """
 
 from __future__ import annotations
