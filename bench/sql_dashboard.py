@@ -2,6 +2,7 @@
 
 On both sides, a thread changes 1,000 rows per second, and psycopg repeats the query. In Moldau, a running program
 maintains the view. Every result must count all rows. After the last change of a round, the sums must be exact.
+Each round measures both of the port's dialects, in alternating order.
 """
 
 from __future__ import annotations
@@ -46,6 +47,14 @@ _UPSERT = f"""
 INSERT INTO sales SELECT id, 'region ' || mod(id, {_REGIONS}), cents FROM unnest(%s::int8[], %s::int8[]) t (id, cents)
 ON CONFLICT (id) DO UPDATE SET cents = excluded.cents
 """
+_NAMES = {
+    "duckdb": "grouped query over 100,000 changing rows",
+    "postgres": "grouped query over 100,000 changing rows, in PostgreSQL's dialect",
+}
+_FIGURES = {
+    dialect: tuple(Figure(f"{name}: {statistic}", "ms", "page-cache", against=PEER) for statistic in ("median", "p90"))
+    for dialect, name in _NAMES.items()
+}
 
 
 @dataclass
@@ -81,10 +90,7 @@ class SqlDashboard:
 
     name = "sql-dashboard"
     own_brokers = True
-    figures = (
-        Figure("grouped query over 100,000 changing rows: median", "ms", "page-cache", against=PEER),
-        Figure("grouped query over 100,000 changing rows: p90", "ms", "page-cache", against=PEER),
-    )
+    figures = _FIGURES["duckdb"] + _FIGURES["postgres"]
 
     def __init__(self) -> None:
         self._stack = ExitStack()
@@ -101,10 +107,28 @@ class SqlDashboard:
         self.measure(side, scale, -1)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        sales, stopped, rng = self._sales[side.name], threading.Event(), random.Random(round_number)
-        times_ms, seconds = [], 2.5 * scale.seconds
+        seconds = 2.5 * scale.seconds
+        values = {}
+        for turn, dialect in enumerate(sorted(_FIGURES, reverse=round_number % 2 == 1)):
+            times_ms = self._query_times_ms(side, dialect, seconds, seed=2 * round_number + turn)
+            median_figure, p90_figure = _FIGURES[dialect]
+            values[median_figure] = median(times_ms)
+            values[p90_figure] = quantiles(times_ms, n=10)[-1]
+        return Measured(values, Usage(len(_FIGURES) * seconds, 0.0))
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def _query_times_ms(self, side: Side, dialect: str, seconds: float, seed: int) -> list[float]:
+        """Repeat the query while rows change, and return the duration of each repetition."""
+        sales = self._sales[side.name]
+        stopped = threading.Event()
+        rng = random.Random(seed)
+        times_ms = []
         with psycopg.connect(sales.url, autocommit=True) as client, ThreadPoolExecutor(1) as thread:
-            changing, end_s = thread.submit(sales.change_until, stopped, round_number), time.monotonic() + seconds
+            client.execute(f"SET moldau.dialect = {dialect}")  # this has no effect in PostgreSQL
+            changing = thread.submit(sales.change_until, stopped, seed)
+            end_s = time.monotonic() + seconds
             try:
                 while time.monotonic() < end_s or len(times_ms) < 10:
                     time.sleep(rng.uniform(*_PAUSES_S))
@@ -117,11 +141,7 @@ class SqlDashboard:
                 stopped.set()
             changing.result()
         sales.wait_for_exact_result()
-        values = median(times_ms), quantiles(times_ms, n=10)[-1]
-        return Measured(dict(zip(self.figures, values, strict=True)), Usage(seconds, 0.0))
-
-    def close(self) -> None:
-        self._stack.close()
+        return times_ms
 
     def _start_postgresql(self) -> _Sales:
         server = PostgreSQL()
