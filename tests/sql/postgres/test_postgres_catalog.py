@@ -169,6 +169,8 @@ def test_array_operators_accept_arrays_as_text(session):
         *(f"to_char({value}, '99')" for value in ("1.5", "INTERVAL 1 DAY", "DATE '12345-01-01'")),
         *(f"date_bin('{stride}', now(), now())" for stride in ("1 month", "1 year", "0 seconds")),
         "width_bucket(1, 2, 2, 3)",
+        "to_timestamp('05-04', 'MM-DD')",
+        "to_timestamp('2026 124', 'YYYY DDD')",
     ],
 )
 def test_functions_reject_what_they_cannot_compute(session, call):

@@ -1,7 +1,7 @@
 -- Defines PostgreSQL's catalog in DuckDB. Clients see the names that start with pg_ in pg_catalog, and the others in
 -- information_schema. Where a table or function is missing here, they get DuckDB's version of it.
 -- The fixed OIDs are PostgreSQL's: 10 is the owner, 11 is pg_catalog, 2200 is public, and 1259 is pg_class.
--- Three types stand for types that DuckDB lacks: UINTEGER for oid, USMALLINT[] for int2vector, and ENUM(',') for "char".
+-- DuckDB lacks three types: UINTEGER stands for oid, USMALLINT[] for int2vector, and ENUM(',') for "char".
 
 -- contents.py fills these five tables.
 

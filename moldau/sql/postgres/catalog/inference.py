@@ -1,9 +1,9 @@
 """Infers the type of a parameter from its place in a query: in `day > $1`, the parameter has the type of `day`.
 
-This module serves DuckDB's dialect and catalog queries. The translator of PostgreSQL's dialect types its own parameters.
+This module serves DuckDB's dialect and catalog queries. The postgres dialect types its own parameters.
 
-DuckDB has no public interface that reports the types that it would infer. The type of a neighboring expression therefore
-comes from a probe, which is a query without rows.
+DuckDB has no public interface that reports the types that it would infer. The type of a neighboring expression
+therefore comes from a probe, which is a query without rows.
 """
 
 from __future__ import annotations
@@ -278,7 +278,7 @@ def _with_outer_tables(probe: exp.Select, query: exp.Expr) -> exp.Select:
     while outer := query.parent:
         if clause := outer.args.get("with_"):
             visible = clause.copy()
-            if query is clause and not clause.recursive:
+            if query is clause and not visible.recursive:
                 visible.set("expressions", visible.expressions[:position])
             if visible.expressions:
                 probe = exp.Select(expressions=[probe.subquery()], with_=visible)

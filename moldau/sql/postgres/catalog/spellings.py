@@ -61,6 +61,16 @@ def with_null_parameters(text: str, types: Mapping[int, str]) -> str:
     return _edited(data, edits).decode()
 
 
+def with_full_precision(engine: duckdb.DuckDBPyConnection, text: str) -> str:
+    """Replace the parameter in `round(x, $1)` with the largest precision, because DuckDB rejects a NULL there."""
+    edits = []
+    for node in walk(parse(engine, text) if "$" in text else {}):
+        match node:
+            case {"function_name": "round" | "trunc", "arguments": [_, {"expression": {"class": "PARAMETER"} as last}]}:
+                edits.append((*_span(last), b"38"))
+    return _edited(text.encode(), edits).decode()
+
+
 def array_operands(tree: Node) -> Iterator[Node]:
     """Yield the expressions that must be arrays: the operands of ANY, ALL, unnest, array operators and array casts."""
     for node in walk(tree):

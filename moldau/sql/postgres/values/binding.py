@@ -29,7 +29,7 @@ def bound_values(engine: duckdb.DuckDBPyConnection, job: Job, queries: PostgresQ
         oids |= {number: postgres_type(described[number - 1]).oid for number in binary}
     values = [parameter_value(engine, oids.get(number, 0), *parameter) for number, parameter in parameters.items()]
     untyped = {number: content for number, (content, _) in parameters.items() if number not in oids}
-    if not untyped or callable(queries) or queries.is_for_dialect(job.text, job.settings):
+    if not untyped or queries.is_for_dialect(job.text, job.settings):
         return values
     from moldau.sql.postgres.catalog.inference import value_types  # slow to import
 

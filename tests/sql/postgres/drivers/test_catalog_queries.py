@@ -42,6 +42,12 @@ QUERIES = {
 }
 
 
+@pytest.fixture(scope="module", params=["duckdb", pytest.param("postgres", marks=pytest.mark.prove)])
+def dialect(request):
+    """Both dialects run catalog queries in the same way, so the second is only a further variant."""
+    return request.param
+
+
 @pytest.fixture(scope="module", autouse=True)
 def captured_table(shop):
     columns = {"note": "VARCHAR", "id": "INTEGER", "year": "SMALLINT"}

@@ -73,6 +73,7 @@ def chart_rows(api, database, table, *, time, measure, grain, time_range):
         query_context=json.dumps({"datasource": {"id": dataset, "type": "table"}, "queries": [query]}),
     )
     [result] = call(api, f"chart/{chart['id']}/data/")["result"]
+    api.delete(f"dataset/{dataset}").raise_for_status()  # on SQLite, Superset allows a table's name only once
     return [(datetime.fromtimestamp(row[time] / 1000, UTC), row[f"SUM({measure})"]) for row in result["data"]]
 
 
