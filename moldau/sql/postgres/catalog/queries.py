@@ -23,6 +23,7 @@ from moldau.sql.postgres.catalog.spellings import (
     with_full_precision,
     with_null_parameters,
 )
+from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
 from moldau.sql.syntax import Node, parse, string_literal, unparse, walk
@@ -30,7 +31,7 @@ from moldau.sql.syntax import Node, parse, string_literal, unparse, walk
 if TYPE_CHECKING:
     from moldau.sql.postgres.dialect.queries import DialectQueries
 
-_UNTRANSLATED = "this statement uses the catalog or DuckDB's own syntax, so its functions give DuckDB's results"
+_UNTRANSLATED = "this statement uses DuckDB's own syntax, so its functions give DuckDB's results"
 _TRANSLATIONS_MAX = 256
 _SESSION_MACROS = """
 SET allowed_configs = ['TimeZone', 'integer_division', 'default_null_order'];
@@ -101,9 +102,7 @@ class PostgresQueries:
         result.warnings += warnings
         if query.uses_catalog:
             result.types = catalog_types(result.types)
-        is_description = text.lstrip().upper().startswith(("SHOW", "DESC"))
-        has_data = query.reads_topics if query.uses_catalog else not is_description
-        if has_data and settings.get("moldau.dialect") == "postgres":
+        elif _has_dialect(settings) and not text.lstrip().upper().startswith(("SHOW", "DESC")):
             result.warnings.append(_UNTRANSLATED)
         return result
 
@@ -139,7 +138,7 @@ class PostgresQueries:
 
     def is_for_dialect(self, text: str, settings: Mapping[str, str]) -> bool:
         """Return whether the postgres dialect translates a statement. If so, the settings have been applied."""
-        if settings.get("moldau.dialect") != "postgres":
+        if not _has_dialect(settings):
             return False
         self._apply(settings)
         # A query that is valid only in the dialect can fail here.
@@ -158,7 +157,7 @@ class PostgresQueries:
 
     def _apply(self, settings: Mapping[str, str]) -> None:
         """Give DuckDB a session's settings."""
-        if settings.get("moldau.dialect") == "postgres":
+        if _has_dialect(settings):
             settings = {**settings, "integer_division": "on", "default_null_order": "postgres"}
         try:
             if settings != self._settings:
@@ -176,6 +175,8 @@ class PostgresQueries:
         self._apply(settings)
         try:
             query = self._translation(text, self._settings.get("integer_division"))
+            if query.reads_topics and _has_dialect(settings):
+                raise unsupported("using the catalog's tables or functions together with a topic", "run two queries")
             if query.uses_catalog:
                 self._catalog.refresh(settings)
         except duckdb.Error as error:
@@ -234,6 +235,10 @@ def _ignoring_invalid_query() -> Iterator[None]:
         raise
     except QueryError:
         pass
+
+
+def _has_dialect(settings: Mapping[str, str]) -> bool:
+    return settings.get("moldau.dialect") == "postgres"
 
 
 def _reads_topics(tree: Node) -> bool:

@@ -58,7 +58,7 @@ for _name in ("power", "pow", "^"):
     rewritten(
         f"{_name}(float8, float8) -> float8",
         checked(
-            "isfinite({0} + {1}) AND NOT isfinite(pow({0}, {1}))",
+            "({0} < 0 AND {1} <> floor({1})) OR (isfinite({0} + {1}) AND isinf(pow({0}, {1})))",
             "the power is undefined or too large",
             "pow({0}, {1})",
         ),

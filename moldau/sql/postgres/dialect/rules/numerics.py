@@ -97,9 +97,7 @@ def _whole_number(call: Call) -> Value:
     [value] = call.arguments
     # Dashboards put each row into a bucket with floor(extract(epoch FROM time) / 300), so that must not need Python.
     if call.name == "floor" and value.quotient_of and max(part.type.scale for part in value.quotient_of) <= 6:
-        return _divided_units(
-            "{0} // {1} - CAST(sign({0} % {1}) = -sign({1}) AS INTEGER)", call.context, *value.quotient_of
-        )
+        return _divided_units("({0} - ({0} % {1} + {1}) % {1}) // {1}", call.context, *value.quotient_of)
     return typed(unchanged(call), numeric(value.type.precision - value.type.scale + 1, 0))
 
 
@@ -174,10 +172,16 @@ def _quotient_text(left: Value, right: Value) -> str:
 
 def _divided_units(template: str, context: Context, left: Value, right: Value) -> Value:
     """Apply an integer division to two numerics, which are counted in units of their last decimal place."""
-    factor = string(str(10 ** max(left.type.scale, right.type.scale)))
-    units = [f"CAST({context.call('*', value, factor)} AS HUGEINT)" for value in (left, right)]
-    if max(left.type.scale, right.type.scale) > _SIGNIFICANT_DIGITS // 2:  # the product would overflow
-        units = [f"CAST(replace({typed(value, TEXT)}, '.', '') AS HUGEINT)" for value in context.unify([left, right])]
+    scale = max(left.type.scale, right.type.scale)
+    units = []
+    for value in (left, right):
+        if value.literal:
+            units.append(f"({int(_MATH.scaleb(_number(value.literal), scale))})")
+        elif scale <= _SIGNIFICANT_DIGITS // 2:
+            units.append(f"CAST({context.call('*', value, string(str(10**scale)))} AS HUGEINT)")
+        else:  # the product would overflow
+            digits = typed(typed(value, numeric(DIGITS_MAX, scale)), TEXT)
+            units.append(f"CAST(replace({digits}, '.', '') AS HUGEINT)")
     return typed(fill(template, *units), numeric(left.type.precision - left.type.scale + right.type.scale + 1, 0))
 
 

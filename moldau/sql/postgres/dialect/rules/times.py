@@ -136,7 +136,9 @@ def _field(field: str, value: Value) -> str:
         template = "epoch_us({0})"
     if field == "epoch" and value.type == INTERVAL:  # a year has 365.25 days, and not 360
         template = f"(epoch_us({{0}}) + year({{0}}) * {DAY_US * 21 // 4})"
-    elif field in ("epoch", *_YEAR_FIELDS) and value.type not in (INTERVAL, TIME):
+    elif field == "epoch" and value.type != TIME:
+        template = "coalesce(epoch_us({0}), CAST(CAST({0} AS VARCHAR) AS BIGINT))"  # the cast fails for infinity
+    elif field in _YEAR_FIELDS and value.type != INTERVAL:
         template = checked(
             f"isinf({{0}}) OR {{0}} < CAST('0001-01-01' AS {value.type.duckdb})", _BEFORE_YEAR_1, template
         )

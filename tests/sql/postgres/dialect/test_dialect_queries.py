@@ -1,0 +1,164 @@
+"""The postgres dialect over topics: inferred types, parameters, the cache, and what only DuckDB has."""
+
+import subprocess
+import sys
+from datetime import date
+from decimal import Decimal
+from unittest.mock import patch
+
+import duckdb
+import pytest
+
+from moldau import sql
+from moldau.client.config import Connection
+from moldau.sql.postgres.catalog.queries import PostgresQueries
+from moldau.sql.postgres.dialect import queries as dialect_queries
+from moldau.sql.postgres.protocol.settings import DEFAULTS
+from moldau.sql.postgres.types import postgres_type
+from moldau.testing import ThreadedBroker
+from tests.support.stored_topics import Topics
+
+pytestmark = pytest.mark.essential
+
+SETTINGS = DEFAULTS | {"moldau.dialect": "postgres"}
+SALE = {"shopId": 7, "price": 2.25, "day": "2026-05-04", "buyer": {"Age": 31}, "lines": [{"n": 3}], "user": "ann"}
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with ThreadedBroker() as broker:
+        yield broker
+
+
+@pytest.fixture(scope="module")
+def topics(broker):
+    return Topics(broker.bootstrap_servers)
+
+
+@pytest.fixture(scope="module")
+def queries(broker, topics):
+    topics.new([SALE], name="Sales")
+    topics.new([SALE], name="web.json")
+    connection = Connection.build(broker.bootstrap_servers, "", "", {})
+    with sql.Database(connection, limits=sql.Limits(is_locked=True, threads=1), views_as_tables=True) as database:
+        yield PostgresQueries(database, "ada")
+
+
+@pytest.fixture
+def run(queries):
+    return lambda text, *parameters: queries.query(text, parameters, SETTINGS)
+
+
+@pytest.mark.parametrize(
+    ("text", "row"),
+    [
+        ("SELECT shopId / 2, \"shopId\", buyer.age / 2, buyer ->> 'Age', user FROM sales", (3, 7, 15, "31", "ann")),
+        ("SELECT s.shopid / 2 FROM topic('Sales') s JOIN moldau.public.\"web.json\" USING (day)", (3,)),
+        ("SELECT line.n / 2, lines[1].n, buyer.* FROM sales, unnest(lines) line", (1, 3, 31)),
+        ("SELECT list_transform(lines, lambda x: x.n / 2), [x.n // 2 FOR x IN lines] FROM sales", ([1], [1])),
+        ("SELECT arg_max(shopId, day) / 2, round(price + count(*), 1) FROM sales GROUP BY price", (3, 3.3)),
+        ("SELECT day, count(*) AS n FROM sales GROUP BY ALL HAVING n > 0 ORDER BY ALL", (date(2026, 5, 4), 1)),
+        ("SELECT * EXCLUDE (a) REPLACE (b / 2 AS b) FROM (SELECT 1 a, 5 b)", (2,)),
+        ("FROM range(3) r QUALIFY row_number() OVER (ORDER BY r DESC) = 1", (2,)),
+        ("SELECT 'public.\"Sales\"'::regclass IS NOT NULL, current_user, 7 / 2", (True, "ada", 3)),
+    ],
+)
+def test_names_and_functions_of_moldau_and_duckdb_stay_available(run, text, row):
+    assert run(text).rows() == [row]
+
+
+@pytest.mark.parametrize(
+    ("text", "has_warning"),
+    [
+        ("SELECT max(COLUMNS('price')) FROM sales", True),
+        ("WITH n AS (FROM pg_namespace) FROM n", False),
+        ("DESCRIBE sales", False),
+    ],
+)
+def test_an_untranslated_query_over_topics_gets_a_warning(run, text, has_warning):
+    assert any("DuckDB's results" in warning for warning in run(text).warnings) == has_warning
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("SELECT price FROM sales, pg_namespace", "together with a topic"),
+        ("SELECT cot(1)", "the function cot is not supported"),
+        ("SELECT prize FROM sales", 'Did you mean "price"'),
+        ("SELECT lower(shopId) FROM sales", r"lower\(int8\).*cast the arguments to \(text\)"),
+        ("SELECT 1.5 / (shopId - 7) FROM sales", "^Invalid Input Error: division by zero$"),
+        ("SELECT substring('ab' FROM 'a|ab')", "ambiguous regular expression"),
+        ("SELECT coalesce(1, 0.5)::text", "round"),
+        ("SELECT 1 ORDER BY 1 FETCH FIRST ROW WITH TIES", "with_ties"),
+        ("SELECT 1; SELECT 2", "only a single query"),
+        ("WITH t AS (SELECT 1) DELETE FROM sales", "only a single query"),
+        ("EXPLAIN ANALYZE CREATE TABLE t (n INT)", "only a single query"),
+        pytest.param("SELECT 1" + " + 1" * 1000, "deeply nested", id="deep"),
+    ],
+)
+def test_errors_name_their_cause(run, text, message):
+    with pytest.raises(sql.QueryError, match=message):
+        run(text)
+
+
+def test_a_translation_is_cached_until_a_column_changes_its_type(run, topics):
+    topic = topics.new([{"n": 7}])
+    text = f'SELECT max(n / 2) FROM "{topic}"'
+    assert run(text).rows() == [(3,)]
+    with patch.object(dialect_queries, "translate", side_effect=AssertionError):
+        assert run(text).rows() == [(3,)]
+    topics.append(topic, [{"n": 0.5}])
+    assert run(text).rows() == [(3.5,)]
+
+
+@pytest.mark.slow
+def test_records_outside_the_sample_change_the_translation(run, topics):
+    topic = topics.new([{"n": 7}] * 20_000 + [{"n": 0.5, "rare": 5}] + [{"n": 7}] * 20_000)
+    assert run(f'SELECT max(n / 2) FROM "{topic}"').rows() == [(3.5,)]
+    assert run(f'SELECT max(rare / 2) FROM "{topic}"').rows() == [(2,)]
+    assert "rare" in run(f'SELECT * FROM "{topic}"').columns
+
+
+@pytest.mark.parametrize(
+    ("condition", "parameters"),
+    [
+        ("_offset BETWEEN 5 AND 10 / 2", []),
+        ("_partition = ANY ($1)", ["{3,4}"]),
+        ("_offset > $1", [duckdb.Value(5, duckdb.sqltype("SMALLINT"))]),
+        ("_timestamp > date_trunc('hour', now()) + $1::interval", ["1 month"]),
+        ("_timestamp > current_date + 2", []),
+        ("_timestamp >= to_timestamp('2200-01-01', 'YYYY-MM-DD')", []),
+        ("_timestamp BETWEEN '2200-01-01T00:00:00Z' AND to_timestamp(9e9)", []),
+    ],
+)
+def test_conditions_reach_the_scan(run, condition, parameters):
+    assert run("SELECT count(*) FROM records('Sales')").records_read == 1
+    assert run(f"SELECT count(*) FROM records('Sales') WHERE {condition}", *parameters).records_read == 0
+
+
+def test_parameters_keep_their_values(run):
+    text = "SELECT $1 / 2, $2 + 0.5, $3, $4 * 2, $5"
+    texts = ["a'b", None, "{0}"]
+    assert run(text, "7", "0.125", "'; --", Decimal("1.5"), texts).rows() == [(3, Decimal("0.625"), "'; --", 3, texts)]
+    assert run(text, "9", None, "", 1, b"\0'").rows() == [(4, None, "", 2, b"\0'")]
+
+
+def test_a_description_has_the_types_of_postgresql(queries):
+    text = "SELECT avg(shopId), $1::jsonb, date_trunc($2, max(day)) AS Start FROM sales WHERE day = ANY ($3) LIMIT $4"
+    columns, types, parameter_types = queries.describe(text, [], SETTINGS)
+    assert columns == ["avg", "jsonb", "start"]
+    assert [postgres_type(kind).name for kind in types] == ["numeric", "jsonb", "timestamptz"]
+    assert [postgres_type(kind).name for kind in parameter_types] == ["jsonb", "text", "_date", "int8"]
+
+
+def test_sessions_of_both_dialects_share_a_process(queries):
+    assert [queries.query("SELECT 7 / 2", (), settings).rows() for settings in (SETTINGS, DEFAULTS)] == [
+        [(3,)],
+        [(3.5,)],
+    ]
+
+
+@pytest.mark.slow
+def test_a_query_process_starts_without_sqlglot():
+    program = "import sys, moldau.sql.postgres.query_child; sys.exit('sqlglot' in sys.modules)"
+    subprocess.run([sys.executable, "-c", program], check=True)
