@@ -138,6 +138,13 @@ class Backend:
         """Ask the broker for a user's tenant. Return "" if the user has none."""
         return self._service.checked(login).tenant if self.needs_password() else ""
 
+    def confirm(self, login: QueryLogin) -> None:
+        """Raise LoginFailed if a login is no longer valid, or Unreachable."""
+        try:
+            self._service.checked(login)
+        except KafkaError as error:
+            raise LoginFailed(error.message) from None
+
     def run(
         self, login: QueryLogin, job: Job, is_cancelled: Callable[[], bool], timeout_s: float | None = None
     ) -> Rows:

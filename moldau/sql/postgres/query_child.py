@@ -51,7 +51,7 @@ class PostgresHandler:
         if (zone := job.settings.get("timezone", "UTC")) != self._zone:
             self._converter.execute("SET TimeZone = ?", [zone])
             self._zone = zone
-        values = bound_values(self._converter, job, lambda probe: self._queries.query(probe, (), job.settings))
+        values = bound_values(self._converter, job, self._queries)
         with self._queries.query(job.text, values, job.settings) as result:
             if result.is_truncated:
                 raise LimitExceeded(f"The result has more than {result.row_count:,} rows (--max-rows). Add LIMIT.")

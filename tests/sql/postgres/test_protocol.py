@@ -42,11 +42,14 @@ class FakeBackend:
     def tenant_of(self, _login):
         return self.logins[-1][0].rpartition("/")[0]
 
+    def confirm(self, login):
+        if login != self.password:
+            raise LoginFailed("wrong password")
+
     def run(self, login, job, is_cancelled, timeout_s):
         self.jobs.append(job)
         self.timeout_s, self.is_cancelled = timeout_s, is_cancelled
-        if login != self.password:
-            raise LoginFailed("wrong password")
+        self.confirm(login)
         if job.text == "fail":
             raise QueryError("Parser Error: syntax error")
         if job.text == "wait":
@@ -375,6 +378,26 @@ def test_a_shutdown_does_not_wait_for_a_client_that_does_not_read(backend, monke
         stream = clients.enter_context(raw_client(url))
         send(stream, message(b"Q", "wide"))
         assert stream.read(1) == b"T"
+
+
+def test_the_usual_statements_stop_a_query_without_a_query_process(url, backend, client):
+    cancel = f"SELECT pg_cancel_backend({client.info.backend_pid})"
+    terminate = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid='{client.info.backend_pid}'"
+    with connect(url) as own, connect(url, user="bob") as foreign, ThreadPoolExecutor() as pool:
+        query = pool.submit(client.execute, "wait")
+        wait_until(lambda: hasattr(backend, "is_cancelled"))
+        assert foreign.execute(cancel).fetchall() == [(False,)]
+        assert foreign.execute(terminate).fetchall() == []
+        assert not backend.is_cancelled()
+        assert own.execute(cancel, binary=True).fetchall() == [(True,)]
+        assert isinstance(query.exception(), errors.QueryCanceled)
+        assert own.execute(terminate).fetchall() == [(True,)]
+        with pytest.raises(errors.AdminShutdown):
+            client.execute("query")
+        backend.password = "changed"
+        with pytest.raises(psycopg.OperationalError, match="wrong password"):
+            own.execute(cancel)
+    assert len(backend.jobs) == 1
 
 
 def test_a_query_sees_and_ends_only_the_sessions_of_its_user(url, backend, client):

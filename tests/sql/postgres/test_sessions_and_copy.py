@@ -120,17 +120,20 @@ def test_copy_rejects_the_same_options(compare):
         assert compare(query(f"COPY (SELECT 1 AS a) TO STDOUT {options}"))[0][0] == b"E"
 
 
-def test_errors_have_the_same_codes(compare):
+def test_errors_have_the_same_codes(compare, dialect):
+    of_dialect = {
+        "duckdb": ["SELECT 1::missing", "SELECT missing.a"],
+        "postgres": ["SELECT 1 / 0", "SELECT 1 WHERE 1", "SELECT now() AT TIME ZONE 'Mars'"],
+    }
     for text in (
         "SELECT 'x'::int",
         "SELECT 70000::smallint",
         "SELECT 'x'::date",
         "SELECT '2026-13-01'::date",
         "SELECT 'a' ~ '('",
-        "SELECT 1::missing",
+        "SELECT 1000::numeric(3, 1)",
         "SELECT missing()",
         "SELECT missing",
-        "SELECT missing.a",
         "COPY missing TO STDOUT",
         f"SELECT a, count(*) FROM {TEXT_ROWS}",
         f"SELECT a FROM {TEXT_ROWS}, (SELECT 1 AS a) AS u",
@@ -140,11 +143,11 @@ def test_errors_have_the_same_codes(compare):
         "SELECT set_config('timezone', 'Mars', false)",
         "SELECT set_config('role', 'postgres', false)",
         "SET SESSION AUTHORIZATION postgres",
+        *of_dialect[dialect],
     ):
-        assert (
-            compare(query(f"DECLARE c CURSOR WITH HOLD FOR {text}" if text.startswith("SELECT") else text))[-1][0]
-            == b"E"
-        )
+        # A cursor sends no RowDescription, which PostgreSQL would send before some of these errors.
+        prefix = "DECLARE c CURSOR WITH HOLD FOR " if text.startswith("SELECT") else ""
+        assert compare(query(prefix + text))[-1][0] == b"E"
 
 
 def test_settings_change_alike(compare):
@@ -198,13 +201,15 @@ def test_set_config_takes_parameters_and_is_not_run_by_describe(connect, compare
     ("function", "error"), [("pg_cancel_backend", errors.QueryCanceled), ("pg_terminate_backend", errors.AdminShutdown)]
 )
 def test_another_session_stops_a_query(connect, function, error):
-    slow = "SELECT max(md5(range::text)) FROM range(100000000000)"
+    slow = "SELECT max(md5(n::text)) FROM range(100000000000) AS t(n)"
     with connect() as client, connect() as other, ThreadPoolExecutor() as pool:
         [(pid,)] = client.execute("SELECT pg_backend_pid()")
         assert pid == client.info.backend_pid
         running = pool.submit(client.execute, slow)
         activity = "SELECT state, query FROM pg_catalog.pg_stat_activity WHERE pid = %s"
         wait_until(lambda: other.execute(activity, [pid]).fetchall() == [("active", slow)])
-        assert other.execute(f"SELECT {function}(pid) FROM pg_stat_activity WHERE pid='{pid}'").fetchall() == [(True,)]
+        assert other.execute(f"SELECT {function}(pid) FROM pg_stat_activity WHERE pid = %s", [pid]).fetchall() == [
+            (True,)
+        ]
         assert isinstance(running.exception(), error)
         assert other.execute(f"SELECT {function}(%s)", [-1]).fetchall() == [(False,)]

@@ -41,6 +41,7 @@ class SqlState(StrEnum):
     UNKNOWN_COLUMN = "42703"
     UNKNOWN_SETTING = "42704"
     INVALID_GROUPING = "42803"
+    TYPE_MISMATCH = "42804"
     UNKNOWN_FUNCTION = "42883"
     UNKNOWN_TABLE = "42P01"
     DUPLICATE_CURSOR = "42P03"
@@ -78,15 +79,19 @@ _STATES = (
     (QueryError, "Binder Error: (Referenced column|.* a column named)", SqlState.UNKNOWN_COLUMN),
     (QueryError, r"Catalog Error: \w+ Function|Binder Error: No function", SqlState.UNKNOWN_FUNCTION),
     (QueryError, "Binder Error: Referenced table", SqlState.UNKNOWN_TABLE),
+    (QueryError, "Binder Error: .*(must be a boolean|cannot be matched)", SqlState.TYPE_MISMATCH),
     (QueryError, "Binder Error: Ambiguous reference", SqlState.AMBIGUOUS_COLUMN),
     (QueryError, "Binder Error: .*(in the GROUP BY clause|cannot contain aggregates)", SqlState.INVALID_GROUPING),
     (QueryError, _KIND + "(unrecognized configuration parameter|Type with name)", SqlState.UNKNOWN_SETTING),
     (QueryError, _KIND + "division by zero", SqlState.DIVISION_BY_ZERO),
     (QueryError, _KIND + "more than one row returned", SqlState.TOO_MANY_ROWS),
     (QueryError, _KIND + r"(missing [)\]]|invalid (escape sequence|perl operator))", SqlState.INVALID_PATTERN),
-    (QueryError, _KIND + r"\w+ field value out of range", SqlState.TIME_OUT_OF_RANGE),
+    (QueryError, _KIND + r"(\w+ field value out of range|time data)", SqlState.TIME_OUT_OF_RANGE),
     (QueryError, _KIND + r"invalid \w+ field format", SqlState.INVALID_TIME),
-    (QueryError, "Conversion Error: .* out of range", SqlState.OUT_OF_RANGE),
+    (QueryError, _KIND + "invalid or unsupported (date|time|interval)", SqlState.INVALID_TIME),
+    (QueryError, _KIND + "invalid input syntax", SqlState.INVALID_TEXT),
+    (QueryError, _KIND + "the time zone", SqlState.INVALID_SETTING),
+    (QueryError, "Conversion Error: .*(out of range|cast (decimal )?value)", SqlState.OUT_OF_RANGE),
     (QueryError, "Conversion Error", SqlState.INVALID_TEXT),
     (QueryError, "Out of Range Error", SqlState.OUT_OF_RANGE),
     (QueryError, "Not implemented Error|.* not support", SqlState.NOT_SUPPORTED),
@@ -100,7 +105,5 @@ def sql_state(error: MoldauError) -> str:
     """Return the code with which an error is sent to the client."""
     if isinstance(error, PostgresError):
         return error.state
-    if marked := re.match(r".*\[SQLSTATE ([0-9A-Z]{5})\]", str(error)):  # SQL's error() can only pass on a text
-        return marked[1]
     states = (state for kind, start, state in _STATES if isinstance(error, kind) and re.match(start, str(error)))
     return next(states, SqlState.SYSTEM_ERROR)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
@@ -10,10 +11,19 @@ from threading import Event
 from moldau.sql.postgres.backend import Activity, Backend, Job, Rows, SessionRequests, SessionSnapshot
 from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.login import Client
+from moldau.sql.postgres.protocol.messages import binary_flags, message
 from moldau.sql.postgres.protocol.settings import duration_s
 from moldau.sql.postgres.protocol.transaction import Status, Transaction
 
 _SESSION_NAMES = ("set_config", "pg_backend_pid", "pg_cancel_backend", "pg_terminate_backend", "pg_stat_activity")
+# Tools stop a query with these statements. The server runs them itself, because the queries that they should stop may
+# occupy all of the user's query processes.
+_SIGNAL = re.compile(
+    r"""select \s+ (pg_catalog\.)? (?P<function>pg_cancel_backend|pg_terminate_backend) \(
+    (?P<search>pid\) \s+ from \s+ (pg_catalog\.)? pg_stat_activity \s+ where \s+ pid \s* = \s*)?
+    (?P<quote>'?) (?P<pid>[0-9]{1,10}) (?P=quote) (?(search)|\))""",
+    re.VERBOSE,
+)
 _IDLE_STATES = {
     Status.IDLE: "idle",
     Status.OPEN: "idle in transaction",
@@ -57,6 +67,8 @@ class JobRunner:
         self.is_active = True
         job = job._replace(settings=self.transaction.settings)
         text = job.text.lower()
+        if not job.copy and not job.parameter_oids and (call := _SIGNAL.fullmatch(text)):
+            return self._signal(call, job)
         if any(name in text for name in _SESSION_NAMES):
             activities = [runner.activity() for runner in self._runners_of_user()]
             job = job._replace(sessions=SessionSnapshot(self.pid, activities, self.client.settings))
@@ -88,6 +100,24 @@ class JobRunner:
     def _runners_of_user(self) -> list[JobRunner]:
         identity = (self.client.tenant, self.client.user)
         return [runner for runner in self._all_runners() if (runner.client.tenant, runner.client.user) == identity]
+
+    def _signal(self, call: re.Match[str], job: Job) -> Rows:
+        """Describe or run a statement that matches `_SIGNAL`."""
+        rows = Rows([call["function"]], ["BOOLEAN"])
+        if job.parameters is None:
+            return rows
+        self._backend.confirm(self.client.login)
+        [is_binary] = binary_flags(job.formats, 1)
+        pids = {int(call["pid"])} & {runner.pid for runner in self._runners_of_user()}
+        if call["function"] == "pg_cancel_backend":
+            self._apply(SessionRequests(cancelled_pids=pids))
+        else:
+            self._apply(SessionRequests(terminated_pids=pids))
+        if pids or not call["search"]:
+            false, true = (b"\0", b"\1") if is_binary else (b"f", b"t")
+            rows.messages = memoryview(message(b"D", (1).to_bytes(2), 1, true if pids else false))
+            rows.count = 1
+        return rows
 
     def _apply(self, requests: SessionRequests) -> None:
         """Apply a query's requests. They are checked again here, because a query process is not trusted."""

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from moldau.sql.postgres.types import PostgresType, postgres_type
+from moldau.sql.postgres.types import POSTGRES_PREFIX, PostgresType, postgres_type
 from moldau.sql.result import Result
 
 # A cast to BIT gives the big-endian bytes of a number.
@@ -119,7 +119,14 @@ def _column_expression(name: str, duckdb_type: str, is_binary: bool) -> str:
         value = f"to_json({name}::{duckdb_type})"
     else:  # a numeric is encoded from its text, because it can have more digits than a DECIMAL
         value = f"{name}::{kind.duckdb_type.replace('DECIMAL', 'VARCHAR')}"
-    return _binary(value, kind) if is_binary else f"encode({_text(value, kind)})"
+    if is_binary:
+        return _binary(value, kind)
+    text = _text(value, kind)
+    if duckdb_type.startswith(f"{POSTGRES_PREFIX}interval"):
+        # PostgreSQL writes -1 as a plural, and a plus after a negative part.
+        text = rf"regexp_replace({text}, '-1 (year|mon|day)\b', '\0s', 'g')"
+        text = rf"regexp_replace({text}, '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"
+    return f"encode({text})"
 
 
 def _text(value: str, kind: PostgresType) -> str:
