@@ -113,6 +113,8 @@ nav:
       - sql/shell.md
       - sql/console.md
       - sql/dashboards.md
+      - sql/tools.md
+      - sql/captured.md
       - sql/stores.md
       - Continuous queries:
           - sql/continuous.md
@@ -212,6 +214,8 @@ nav:
           - reference/sql/functions.md
           - reference/sql/view-types.md
           - reference/sql/keys.md
+          - reference/sql/postgres.md
+          - reference/sql/sessions.md
       - Event store:
           - Rules of a store: reference/eventstore/store.md
           - Types and upcasters: reference/eventstore/events.md

@@ -44,6 +44,8 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
         with psycopg.connect(f"{addresses['sql']}/moldau") as dashboard:
             query = 'SELECT count(*) FROM "log-events" WHERE file = %s'
             assert dashboard.execute(query, [str(log)]).fetchall() == [(5,)]
+            assert dashboard.execute("SELECT 7 / 2").fetchall() == [(3,)]
+            assert dashboard.execute('SELECT severity, count(*) FROM "log-events" GROUP BY ALL').fetchall()
     with closing(sqlite3.connect(data / "logs.db")) as database:
         by_file = dict(database.execute("select file, count(*) from log_events group by file"))
         ((counted,),) = database.execute("select sum(n) from log_counts")

@@ -107,7 +107,7 @@ def sql(
       moldau sql "SELECT severity, count(*) FROM logs GROUP BY ALL"
       moldau sql "FROM latest('items')" --to items.parquet
       moldau sql --file shop.sql "FROM per_minute"
-      moldau sql --listen 127.0.0.1:5432
+      moldau sql --listen 127.0.0.1:5432 --dialect postgres
     """
     from moldau.streams.errors import require_sql_extra
 
