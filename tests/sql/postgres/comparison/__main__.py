@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import re
 import sys
 from collections import Counter, defaultdict
@@ -17,6 +18,7 @@ from tests.sql.postgres.comparison.verdicts import SILENT, Comparison, Finding, 
 
 def main() -> int:
     options = _options()
+    logging.disable(logging.WARNING)  # the idle broker warns whenever the machine is busy
     counts: Counter[Verdict] = Counter()
     causes = defaultdict(list)
     with live_postgresql() as postgresql, moldau_in_process(options.dialect) as moldau:
@@ -61,11 +63,13 @@ def _check_generated(comparison: Comparison, options: argparse.Namespace) -> Ite
     for seed in islice(seeds, options.count):
         query, zone = generate(seed)
         finding = comparison.check_generated(query, zone)
-        cause = re.sub(r'\d+|".*"', "", finding.detail)[:70]
         if finding.verdict in SILENT:
             query = comparison.reduce(query, zone)
             finding = comparison.check_generated(query, zone)
+        if finding.verdict in (Verdict.NAMES, Verdict.TYPES, Verdict.VALUES):
             cause = next(iter(query.constructs()), query.sql)
+        else:
+            cause = re.sub(r"\d+|['\"].*['\"]", "", finding.detail)[:70]
         yield finding, cause, f"{query.sql} -- seed {seed}, {zone}"
 
 

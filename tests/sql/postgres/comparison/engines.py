@@ -44,10 +44,8 @@ Engine = Callable[[str, str], Outcome]  # called with a query and the session's 
 
 _ADAPTERS = psycopg.adapt.AdaptersMap(psycopg.adapters)
 set_json_loads(partial(json.loads, parse_float=Decimal), _ADAPTERS)
-# A timedelta would hide the difference between a month and 30 days, and between a day and 24 hours.
-# A datetime would hide the UTC offset.
-_ADAPTERS.register_loader("interval", TextLoader)
-_ADAPTERS.register_loader("timestamptz", TextLoader)
+_ADAPTERS.register_loader("interval", TextLoader)  # a timedelta would make a month equal to 30 days
+_ADAPTERS.register_loader("timestamptz", TextLoader)  # equal datetimes can have different UTC offsets
 
 
 @contextmanager

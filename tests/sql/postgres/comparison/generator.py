@@ -14,7 +14,7 @@ ZONES = ("UTC", "Europe/Prague", "America/New_York", "Asia/Kolkata", "Australia/
 _SYMBOL = re.compile(r"\$([a-z_]+)")
 _CHOICE = re.compile(r"\{\{(.*?)\}\}")
 _TYPES = {"int", "numeric", "float", "text", "bool", "date", "timestamp", "timestamptz", "interval"}
-_TYPES |= {"jsonb", "ints", "texts"}
+_TYPES |= {"real", "time", "jsonb", "ints", "texts"}
 
 
 @dataclass(frozen=True)
@@ -46,9 +46,9 @@ class Node:
 
 
 def generate(seed: int) -> tuple[Node, str]:
-    """Return the query and the session time zone of a seed."""
+    """Return the query and the session time zone of a seed. Changing the zone is slow, so 20 seeds share one."""
     rng = random.Random(seed)
-    return _expand("query", rng.choice((1, 1, 2, 2, 3)), rng), rng.choice(ZONES)
+    return _expand("query", rng.choice((1, 1, 2, 2, 3)), rng), ZONES[seed // 20 % len(ZONES)]
 
 
 def expressions_of(query: Node) -> list[Node]:

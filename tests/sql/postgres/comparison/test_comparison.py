@@ -2,6 +2,7 @@
 
 import warnings
 from collections import Counter
+from functools import partial
 
 import psycopg
 import pytest
@@ -17,13 +18,13 @@ from tests.sql.postgres.comparison.engines import Outcome, moldau_in_process, ru
 from tests.sql.postgres.comparison.generator import generate
 from tests.sql.postgres.comparison.verdicts import SILENT, Comparison, Verdict, judge
 from tests.support.postgres_port import postgres_port
-from tests.support.scale import first_seed
+from tests.support.scale import first_seed, seed_range
 from tests.support.stored_topics import Topics
 
 pytestmark = pytest.mark.external
 
 ZONE = "Europe/Prague"
-LONG_RUN = [pytest.param(start, 1000, marks=pytest.mark.prove) for start in range(300, 20_300, 1000)]
+LONG_RUN = [pytest.param(start, 500, marks=pytest.mark.prove) for start in range(300, 20_300, 500)]
 
 
 @pytest.fixture(scope="module")
@@ -32,9 +33,9 @@ def comparison(postgresql):
         yield Comparison(postgresql, moldau)
 
 
-@pytest.fixture
-def port_with_views(tmp_path):
-    """A connection to the real port, on which each table is a materialized view."""
+@pytest.fixture(scope="module")
+def real_port(postgresql, tmp_path_factory):
+    """A comparison with the real port, on which each table is a materialized view."""
     with ThreadedBroker() as broker, warnings.catch_warnings(action="ignore"):
         topics = Topics(broker.bootstrap_servers)
         app = App("shop")
@@ -42,11 +43,11 @@ def port_with_views(tmp_path):
             topics.new(tables.rows(table), name=f"raw_{table}")
             app.sql(tables.definition(table).replace(table, f"raw_{table}", 1))
             app.sql(f"CREATE MATERIALIZED VIEW {table} AS SELECT * FROM raw_{table}")
-        connection = Connection.build(topics.bootstrap, "", "", {"state.dir": str(tmp_path)})
+        connection = Connection.build(topics.bootstrap, "", "", {"state.dir": str(tmp_path_factory.mktemp("state"))})
         StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
         with postgres_port(topics.bootstrap, dialect="postgres") as url, psycopg.connect(url) as client:
             client.autocommit = True
-            yield client
+            yield Comparison(postgresql, partial(run_on_server, client))
 
 
 def with_verdict(findings, *verdicts):
@@ -64,9 +65,15 @@ def test_generated_queries_have_no_silent_difference(comparison, start, count):
     assert counts[Verdict.UNEVALUATED] <= 0.02 * count, counts
 
 
-def test_95_percent_of_reporting_queries_succeed_on_the_real_port(postgresql, port_with_views):
-    comparison = Comparison(postgresql, lambda query, zone: run_on_server(port_with_views, query, zone))
-    findings = {query: comparison.check(query, ZONE) for query in queries_of("reporting")}
+def test_generated_queries_have_no_silent_difference_on_the_real_port(real_port):
+    seeds = seed_range("port_queries", test=40, prove=500)
+    findings = {seed: real_port.check_generated(*generate(seed)) for seed in seeds}
+    assert not with_verdict(findings, *SILENT)
+    assert len(with_verdict(findings, Verdict.SAME)) >= 0.7 * len(seeds)
+
+
+def test_95_percent_of_reporting_queries_succeed_on_the_real_port(real_port):
+    findings = {query: real_port.check(query, ZONE) for query in queries_of("reporting")}
     assert len(findings) >= 125
     assert not with_verdict(findings, *SILENT, Verdict.INVALID, Verdict.BOTH_FAIL)
     rejected = with_verdict(findings, Verdict.REJECTED)
@@ -76,6 +83,27 @@ def test_95_percent_of_reporting_queries_succeed_on_the_real_port(postgresql, po
 def test_edge_cases_of_formatting_json_and_arrays(comparison):
     findings = {query: comparison.check(query, ZONE) for query in queries_of("edge_cases")}
     assert not with_verdict(findings, *SILENT, Verdict.INVALID, Verdict.REJECTED)
+
+
+@pytest.mark.parametrize(
+    ("expression", "message"),
+    [
+        ("to_char(12, 'RN')", "'RN' is not supported for numbers"),
+        ("to_char(1e15::float8, '9.99')", "cast it to numeric"),
+        ("to_char(due, status)", "write a constant"),
+        ("to_char(due - 800000, 'YYYY')", "years before 1"),
+        ("to_char(shipped - due, 'WW')", "with the field WW"),
+        ("to_date('2460000', 'J')", "the field J is not supported"),
+        ("to_timestamp('10:30', 'HH24:MI')", "needs either a year"),
+        ("'1e2000'::jsonb", "exponent beyond 1000"),
+        ("'{{1},{2}}'::int[]", "one dimension"),
+        ("array_agg(ARRAY[id])", "an array of arrays"),
+    ],
+)
+def test_an_unsupported_format_is_rejected_with_its_cause(comparison, expression, message):
+    finding = comparison.check(f"SELECT {expression} FROM orders")
+    assert finding.verdict is Verdict.REJECTED
+    assert message in finding.detail
 
 
 def test_every_kind_of_difference_is_found_without_the_dialect(postgresql):
