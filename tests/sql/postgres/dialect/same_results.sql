@@ -87,3 +87,18 @@ SELECT date, name, time FROM (SELECT 1 date, 'a' AS name, 2 AS time) t WHERE dat
 SELECT 1 FROM orders HAVING true
 SELECT (SELECT sum(o.id)) FROM orders o
 SELECT note !~ ANY (ARRAY['a', 'b']), NOT note ~ ANY (ARRAY['a', 'b']), note ~~* 'A%', note !~* 'A' AND paid FROM orders
+SELECT generate_series(timestamptz '2024-04-02 02:30', '2024-03-28', '-1 day')
+SELECT generate_series(timestamptz '2024-10-29 02:30', '2024-10-27 02:30', '-1 day')
+SELECT generate_series(timestamptz '2024-01-31 02:30', '2025-01-01', '1 month')
+SELECT generate_series(timestamptz '2023-12-31 02:30', '2025-01-01', '3 months')
+SELECT d::date FROM generate_series((SELECT max(due) - 2 FROM orders), (SELECT max(due) FROM orders), '1 day') d
+SELECT id, count(*) OVER (ORDER BY created RANGE BETWEEN INTERVAL '1 day' PRECEDING AND INTERVAL '1 month' FOLLOWING) FROM orders
+SELECT floor(-7.5 / 2), floor(7.5 / -2), div(-7.5, 2), floor('1.26'::numeric(3, 1) / 1.3), floor(2147483646 / 2147483647::numeric)
+SELECT round(price / (SELECT sum(price) FROM orders) * 100, 1), upper((SELECT max(note) FROM orders)) FROM orders
+SELECT id, lag(price, 1, 0.125) OVER (ORDER BY id), count(*) OVER (ORDER BY price RANGE 0.555 PRECEDING) FROM orders
+SELECT 'abc' ~ 'a{,2}', 'a{' ~ 'a{', 'a]' ~ '[]a]+', 'a-' ~ '[a\-z]', E'a\n' ~ 'a$', 'K' ~* 'k'
+SELECT interval '1 mon -1 hour' < interval '30 days', interval '-1 day 25 hours' = interval '1 hour', interval '1 day -25 hours' < '0'
+SELECT x FROM (VALUES (interval '1 mon'), ('31 days'), ('29 days 48:01'), ('1 mon -2 days'), ('-1 hour')) t (x) ORDER BY x
+SELECT count(DISTINCT x) FROM (VALUES (interval '1 day'), ('24 hours')) t (x)
+SELECT '1_0'::float8
+SELECT extract(dow FROM date 'infinity'), greatest(1, NULL), lpad('ž', 3, 'é'), translate('aa', 'aa', 'xy')

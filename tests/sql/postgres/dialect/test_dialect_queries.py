@@ -15,7 +15,10 @@ from moldau.sql.postgres.catalog.queries import PostgresQueries
 from moldau.sql.postgres.dialect import queries as dialect_queries
 from moldau.sql.postgres.protocol.settings import DEFAULTS
 from moldau.sql.postgres.types import postgres_type
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
 from moldau.testing import ThreadedBroker
+from moldau.worker.shutdown import ShutdownFlag
 from tests.support.stored_topics import Topics
 
 pytestmark = pytest.mark.essential
@@ -134,6 +137,19 @@ def test_records_outside_the_sample_change_the_translation(run, topics):
 def test_conditions_reach_the_scan(run, condition, parameters):
     assert run("SELECT count(*) FROM records('Sales')").records_read == 1
     assert run(f"SELECT count(*) FROM records('Sales') WHERE {condition}", *parameters).records_read == 0
+
+
+@pytest.mark.slow
+def test_members_of_a_views_json_are_compared_by_value(run, topics, tmp_path):
+    topics.new([{"id": number, "info": {"size": number, "city": "Brno"}} for number in (9, 10)], name="raw_shops")
+    app = App("shops")
+    app.sql("CREATE TABLE raw_shops (id INT, info JSON)")
+    app.sql("CREATE MATERIALIZED VIEW shops AS SELECT * FROM raw_shops")
+    connection = Connection.build(topics.bootstrap, "", "", {"state.dir": str(tmp_path)})
+    StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
+    text = "SELECT id / 2, info.city::text FROM latest('shops') WHERE info.city = 'Brno' ORDER BY info.size"
+    assert run(text).rows() == [(4, "Brno"), (5, "Brno")]
+    assert run("SELECT sum(info.size), count(*) FROM shops WHERE info.size > 9").rows() == [(10, 1)]
 
 
 def test_parameters_keep_their_values(run):

@@ -105,7 +105,7 @@ def _width_bucket(call: Call) -> str:
 @cast_rule(f"{_INTEGER}|bool|uuid|time", "text")
 @cast_rule("int4", "bool")
 @cast_rule("bool", "int4")
-@cast_rule("text", f"{_FLOAT}|uuid")
+@cast_rule("text", "uuid")
 def _same_cast(_context: Context, value: Value, _target: Type) -> str:
     return value.sql
 
@@ -126,6 +126,11 @@ def _text_to_integer(_context: Context, value: Value, _target: Type) -> str:
     if not re.fullmatch(pattern, value.literal):
         raise invalid(f'invalid input syntax for an integer: "{value.literal}"')
     return value.sql
+
+
+@cast_rule("text", _FLOAT)
+def _text_to_float(_context: Context, value: Value, _target: Type) -> str:
+    return fill(checked("contains({0}, '_')", "invalid input syntax for a float; remove the underscore", "{0}"), value)
 
 
 @cast_rule("text", "bool")

@@ -176,7 +176,7 @@ def _divided_units(template: str, context: Context, left: Value, right: Value) -
     units = []
     for value in (left, right):
         if value.literal:
-            units.append(f"({int(_MATH.scaleb(_number(value.literal), scale))})")
+            units.append(f"CAST({int(_MATH.scaleb(_number(value.literal), scale))} AS HUGEINT)")
         elif scale <= _SIGNIFICANT_DIGITS // 2:
             units.append(f"CAST({context.call('*', value, string(str(10**scale)))} AS HUGEINT)")
         else:  # the product would overflow

@@ -22,15 +22,24 @@ rewritten(
     "generate_series(int4|int8, $1, $1) -> setof $1", checked("{2} = 0", _ZERO_STEP, "generate_series({0}, {1}, {2})")
 )
 rewritten("generate_series(timestamp, $1, interval) -> setof $1", _TIMES)
-# DuckDB adds the parts of a step in another order, which matters when the UTC offset changes.
-rewritten(
-    "generate_series(timestamptz, $1, interval) -> setof $1",
-    checked(
-        " + ".join(f"abs(sign({part}))" for part in interval_parts("{2}")) + " > 1",
+
+
+@rule("generate_series(timestamptz, timestamptz, interval) -> setof timestamptz")
+def _zoned_times(call: Call) -> str:
+    """After a step of days or months, choose the later of two equal local times. DuckDB keeps the UTC offset."""
+    start, stop, step = call.arguments
+    months, days, microseconds = interval_parts("pg_bounds.step")
+    series = _TIMES.format("pg_bounds.start", "pg_bounds.stop", "pg_bounds.step")
+    local = "if(pg_index = 1, pg_time, CAST(CAST(pg_time AS TIMESTAMP) AS TIMESTAMPTZ))"
+    times = f"list_transform({series}, lambda pg_time, pg_index: {local})"
+    times = f"list_filter({times}, lambda pg_time: pg_time <= greatest(pg_bounds.start, pg_bounds.stop))"
+    result = checked(
+        f"abs(sign({months})) + abs(sign({days})) + abs(sign({microseconds})) > 1",
         "a step that mixes months, days and hours is not supported with time zones; cast the bounds to timestamp",
-        _TIMES,
-    ),
-)
+        f"if({microseconds} = 0, {times}, {series})",
+    )
+    bounds = f"struct_pack(start := {start}, stop := {stop}, step := {step})"
+    return f"list_transform([{bounds}], lambda pg_bounds: {result})[1]"
 
 
 @rule("generate_series(numeric, numeric) -> setof numeric")
