@@ -11,10 +11,10 @@ from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 from moldau.sql.postgres.protocol.settings import BOOLEANS
 from moldau.sql.postgres.protocol.statements import token_value, tokens
 
-_NAME = r'(?:\w[\w$]*+|"(?:[^"]|"")++")'
+_NAME = r'(?:\w[\w$]*+|"(?:[^"]|"")+")'
 _TABLE = re.compile(
-    rf"""copy\s*+ (?P<binary>binary\s++)? (?P<table>{_NAME}(?:\s*+\.\s*+{_NAME})*+) \s*+
-    (?:\( (?P<columns>\s*+{_NAME}(?:\s*+,\s*+{_NAME})*+) \s*+\))?""",
+    rf"""copy\s*+ (?P<binary>binary\s++)? (?P<table>{_NAME}(?:\s*+\.\s*+{_NAME})*) \s*+
+    (?:\( (?P<columns>\s*+{_NAME}(?:\s*+,\s*+{_NAME})*) \s*+\))?""",
     re.IGNORECASE | re.VERBOSE,
 )
 _OPTIONS_BY_FORMAT = {
