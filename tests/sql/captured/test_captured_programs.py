@@ -38,6 +38,7 @@ def test_migrations_neither_change_nor_stop_a_program(shop):
     assert shop.rows("SELECT seller, total FROM shop_view") == [("ann", Decimal("11.50"))]
 
 
+@pytest.mark.prove
 def test_a_star_gets_new_columns_only_with_a_new_columns_version(shop):
     shop.capture(TABLE)
     program(shop, "SELECT * FROM t").run(once=True)

@@ -146,6 +146,7 @@ def test_every_converter_gives_the_same_rows(shop, cluster, registry, converter)
             assert shop.query(f"{table}); SELECT price FROM t", reader).types == ["DECIMAL(38,2)"]
 
 
+@pytest.mark.prove
 def test_an_ordinary_value_of_every_type_is_readable(shop, database):
     columns = ", ".join(f"c{index} {kind}" for index, kind in enumerate(TYPES))
     shop.run(TYPES_SETUP, f"CREATE TABLE t (id int PRIMARY KEY, {columns})")

@@ -19,7 +19,7 @@ from moldau.sql.service.process import QueryProcess
 from moldau.testing import ThreadedBroker
 from tests.support.postgres_port import serving
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.prove
 
 ROWS = 60_000  # enough for a scan to fetch on its own thread
 
