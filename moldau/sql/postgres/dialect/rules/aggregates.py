@@ -89,6 +89,8 @@ def _spread(call: Call) -> Value:
 @rule("string_agg(text, text) -> text")
 def _string_agg(call: Call) -> str:
     value, separator = call.arguments
+    if call.is_distinct and not call.order:  # PostgreSQL sorts to find the distinct values, and users rely on that
+        call = replace(call, order=f" ORDER BY {value}")
     return call.aggregate("string_agg", value, f"coalesce({separator}, '')")
 
 
