@@ -19,12 +19,12 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
-from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Rule
+from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Context, Rule
 
 _EXPRESSION_CHARACTERS_MAX = 16 << 20
 
 
-class Context:
+class QueryContext(Context):
     """The state of one query's translation that rules can use.
 
     Attributes:
@@ -37,7 +37,6 @@ class Context:
         self.parameter_types: dict[int, Type] = {}
 
     def call(self, name: str, *arguments: Value) -> Value:
-        """Translate a call of one of PostgreSQL's functions or operators."""
         return self.apply(Call(name, arguments, self))[0]
 
     def apply(self, call: Call) -> tuple[Value, Rule]:
@@ -68,7 +67,6 @@ class Context:
         return typed(result, kind), rule
 
     def cast(self, value: Value, target: Type) -> Value:
-        """Translate a cast. With the target NUMERIC, the value keeps its decimal places."""
         source = value.type
         if source == target or (source.name == target.name and NUMERIC in (target, target.element)):
             return value
@@ -92,7 +90,6 @@ class Context:
         return replace(result, type=target) if target in STRINGS else result
 
     def unify(self, values: Sequence[Value]) -> list[Value]:
-        """Convert values to their common type, as for the branches of CASE."""
         kind = self.common_type(values)
         return [self.cast(value, kind) for value in values]
 

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 import duckdb
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid
 from moldau.sql.postgres.dialect.model import NULL, UNKNOWN, Type, Value, from_duckdb, named_type, string, typed
+from moldau.sql.postgres.dialect.table import Context
 
 
 class Parameter(NamedTuple):

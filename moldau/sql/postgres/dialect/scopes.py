@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from sqlglot import exp
 
-from moldau.sql.postgres.dialect.context import Context
+from moldau.sql.postgres.dialect.context import QueryContext
 from moldau.sql.postgres.dialect.errors import mismatch
 from moldau.sql.postgres.dialect.model import INT8, Value, adopted, from_duckdb
 from moldau.sql.tables import quoted
@@ -62,7 +62,7 @@ class Binding:
         reads_json_members: Whether the query reads a member of a JSON value with DuckDB's dot.
     """
 
-    context: Context
+    context: QueryContext
     parameters: Mapping[int, Value]
     describe: Callable[[str], list[tuple[str, str]]]
     translate_query: Callable[[exp.Expr, Scope], Relation]
@@ -86,7 +86,7 @@ class Scope:
     windows: dict[str, exp.Expr] = field(default_factory=dict)
 
     @property
-    def context(self) -> Context:
+    def context(self) -> QueryContext:
         return self.binding.context
 
     def inner(self) -> Scope:

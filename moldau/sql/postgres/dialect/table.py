@@ -13,20 +13,32 @@ Arguments are converted to the parameters' types before a rule sees them. A call
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import product
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.model import Type, Value
 from moldau.sql.syntax import string_literal
 
-if TYPE_CHECKING:
-    from moldau.sql.postgres.dialect.context import Context
-
 VOLATILE = re.compile(r'"(?:random|gen_random_uuid|uuid\w*)"\(')
 _REPEATED_CHARACTERS_MAX = 500
+
+
+class Context(Protocol):
+    """Lets a rule use other rules and casts. `zone` is the session's time zone."""
+
+    zone: str
+
+    def call(self, name: str, *arguments: Value) -> Value:
+        """Translate a call of one of PostgreSQL's functions or operators."""
+
+    def cast(self, value: Value, target: Type) -> Value:
+        """Translate a cast. With the target NUMERIC, the value keeps its decimal places."""
+
+    def unify(self, values: Sequence[Value]) -> list[Value]:
+        """Convert values to their common type, as for the branches of CASE."""
 
 
 @dataclass(frozen=True)
@@ -65,7 +77,7 @@ class Call:
 
 
 Rewrite = Callable[[Call], Value | str]
-Conversion = Callable[["Context", Value, Type], Value | str]
+Conversion = Callable[[Context, Value, Type], Value | str]
 _Rewrite = TypeVar("_Rewrite", bound=Rewrite)
 _Conversion = TypeVar("_Conversion", bound=Conversion)
 _Function = TypeVar("_Function", bound=Callable[..., Any])

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from sqlglot import exp
 
 from moldau.sql.postgres.dialect import rules
-from moldau.sql.postgres.dialect.context import Context
+from moldau.sql.postgres.dialect.context import QueryContext
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.expressions import resolved
 from moldau.sql.postgres.dialect.model import INTERVAL, JSONB, TEXT, Type, Value
@@ -40,7 +40,7 @@ def translate(
     tree: exp.Expr, parameters: Mapping[int, Parameter], zone: str, describe: Callable[[str], list[tuple[str, str]]]
 ) -> Translation:
     """Translate a query. `describe` returns the names and types of the columns of a query in DuckDB's dialect."""
-    context = Context(zone)
+    context = QueryContext(zone)
     values = {number: parameter_value(number, parameter, context) for number, parameter in parameters.items()}
     scope = Scope(Binding(context, values, describe, translate_query))
     query = scope.query(tree)
@@ -58,7 +58,7 @@ def translate(
     )
 
 
-def _output(value: Value, context: Context) -> Value:
+def _output(value: Value, context: QueryContext) -> Value:
     """Convert a result column to the form in which PostgreSQL sends it."""
     if value.type.name == "native" and postgres_type(value.type.duckdb).name == "json":
         value = as_json(value)

@@ -30,7 +30,7 @@ _CLASSES = {
     r"\w": _WORD,
 }
 _ANCHORS = {"^": "^", "$": "$", r"\A": "^", r"\Z": "$"}
-_BRACKETS = r"\[\^?+\]?+(?:\[:\w+:\]|\\.|[^\]\\])*+\]"
+_BRACKETS = r"\[\^?+\]?+(?>(?:\[:\w+:\]|\\.|[^\]\\])*)\]"
 _QUANTIFIER = re.compile(r"([*+?]|\{(\d+)(,\d*)?\})(\??)")
 _TOKEN = re.compile(rf"{_BRACKETS}|\(\?.|\\.|{_QUANTIFIER.pattern}|.", re.DOTALL)
 _ANALYZED_TOKENS_MAX = 200

@@ -6,7 +6,6 @@ import calendar
 import math
 from datetime import datetime
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid
 from moldau.sql.postgres.dialect.formats.interval_text import (
     DAY_US,
@@ -29,7 +28,7 @@ from moldau.sql.postgres.dialect.model import (
     string,
     typed,
 )
-from moldau.sql.postgres.dialect.table import Call, cast_rule, fill, python_function, rewritten, rule, same
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rewritten, rule, same
 
 same("+(interval, interval) -> interval", "-(interval, interval) -> interval", "-(interval) -> interval")
 rewritten(

@@ -6,7 +6,6 @@ import re
 from decimal import Decimal
 from itertools import product
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid
 from moldau.sql.postgres.dialect.model import (
     FLOAT4,
@@ -18,7 +17,17 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import common_type
-from moldau.sql.postgres.dialect.table import Call, cast_rule, checked, fill, python_function, rewritten, rule, same
+from moldau.sql.postgres.dialect.table import (
+    Call,
+    Context,
+    cast_rule,
+    checked,
+    fill,
+    python_function,
+    rewritten,
+    rule,
+    same,
+)
 
 _INTEGER = "int2|int4|int8"
 _FLOAT = "float4|float8"

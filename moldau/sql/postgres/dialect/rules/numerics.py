@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
 
-from moldau.sql.postgres.dialect.context import Context, unchanged
+from moldau.sql.postgres.dialect.context import unchanged
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.model import (
     DIGITS_MAX,
@@ -27,7 +27,7 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import INTEGER_DIGITS, common_type
-from moldau.sql.postgres.dialect.table import Call, cast_rule, fill, python_function, rule
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rule
 
 SCALE_MAX = 20
 INEXACT = numeric(DIGITS_MAX, SCALE_MAX, is_padded=True)  # holds values whose scale depends on the row

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import (
     BOOL,
@@ -13,7 +12,17 @@ from moldau.sql.postgres.dialect.model import (
     Value,
     string,
 )
-from moldau.sql.postgres.dialect.table import Call, cast_rule, checked, fill, python_function, rewritten, rule, same
+from moldau.sql.postgres.dialect.table import (
+    Call,
+    Context,
+    cast_rule,
+    checked,
+    fill,
+    python_function,
+    rewritten,
+    rule,
+    same,
+)
 
 _SPECIFIER = re.compile(r"(%(?:\d+\$)?.?)", re.DOTALL)
 # DuckDB counts a position below 1 from the end. PostgreSQL counts it before the start.

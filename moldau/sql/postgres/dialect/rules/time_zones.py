@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from datetime import datetime, timedelta
 
-from moldau.sql.postgres.dialect.context import Context, unchanged
+from moldau.sql.postgres.dialect.context import unchanged
 from moldau.sql.postgres.dialect.model import (
     DATE,
     INTERVAL,
@@ -17,7 +17,7 @@ from moldau.sql.postgres.dialect.model import (
     string,
     typed,
 )
-from moldau.sql.postgres.dialect.table import Call, cast_rule, checked, fill, python_function, rule
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, checked, fill, python_function, rule
 
 # PostgreSQL reads these as fixed offsets, in hours. DuckDB would apply daylight saving time to some of them.
 _ABBREVIATIONS = {
