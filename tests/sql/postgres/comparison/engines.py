@@ -12,8 +12,9 @@ from functools import partial
 from typing import Any
 
 import msgspec
+import numpy as np
 import psycopg
-from psycopg.adapt import Transformer
+from psycopg.adapt import Loader, Transformer
 from psycopg.pq import Format
 from psycopg.types.json import set_json_loads
 from psycopg.types.string import TextLoader
@@ -40,10 +41,18 @@ class Outcome:
     sqlstate: str = ""
 
 
+class _RealLoader(Loader):
+    """Reads a real with its 32 bits. Texts such as 1524113.75 and 1524113.8 are the same real."""
+
+    def load(self, data: bytes) -> float:
+        return float(np.float32(float(data)))
+
+
 Engine = Callable[[str, str], Outcome]  # called with a query and the session's time zone
 
 _ADAPTERS = psycopg.adapt.AdaptersMap(psycopg.adapters)
 set_json_loads(partial(json.loads, parse_float=Decimal), _ADAPTERS)
+_ADAPTERS.register_loader("float4", _RealLoader)
 _ADAPTERS.register_loader("interval", TextLoader)  # a timedelta would make a month equal to 30 days
 _ADAPTERS.register_loader("timestamptz", TextLoader)  # equal datetimes can have different UTC offsets
 

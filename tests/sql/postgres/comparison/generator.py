@@ -14,7 +14,7 @@ ZONES = ("UTC", "Europe/Prague", "America/New_York", "Asia/Kolkata", "Australia/
 _SYMBOL = re.compile(r"\$([a-z_]+)")
 _CHOICE = re.compile(r"\{\{(.*?)\}\}")
 _TYPES = {"int", "numeric", "float", "text", "bool", "date", "timestamp", "timestamptz", "interval"}
-_TYPES |= {"real", "time", "jsonb", "ints", "texts"}
+_TYPES |= {"real", "time", "jsonb", "element", "ints", "texts"}
 
 
 @dataclass(frozen=True)

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import re
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import BOOL, JSON, JSONB, NULL, TEXT, Type, Value, string, typed
-from moldau.sql.postgres.dialect.table import Call, cast_rule, fill, python_function, rewritten, rule
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rewritten, rule
 
 _UNQUOTED = r'(?:[^\s{},"\\]|\\.)'
 _ELEMENT = rf'"(?:[^"\\]|\\.)*"|{_UNQUOTED}(?:\s*{_UNQUOTED})*'

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import re
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.formats.json_text import dump
 from moldau.sql.postgres.dialect.model import BOOL, INTEGERS, JSON, JSONB, TEXT, Value
 from moldau.sql.postgres.dialect.rules.arrays import collected, item_of
-from moldau.sql.postgres.dialect.table import Call, python_function, rule
+from moldau.sql.postgres.dialect.table import Call, Context, python_function, rule
 from moldau.sql.syntax import string_literal
 
 

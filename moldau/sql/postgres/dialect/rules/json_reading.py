@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 
-from moldau.sql.postgres.dialect.context import Context
 from moldau.sql.postgres.dialect.errors import invalid
 from moldau.sql.postgres.dialect.formats.json_text import dump, elements, load, members, type_of
 from moldau.sql.postgres.dialect.model import (
@@ -22,7 +21,7 @@ from moldau.sql.postgres.dialect.model import (
     Value,
     string,
 )
-from moldau.sql.postgres.dialect.table import Call, cast_rule, python_function, rule
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, python_function, rule
 
 _INDEX = re.compile(r"\s*[+-]?\d+", re.ASCII)
 
