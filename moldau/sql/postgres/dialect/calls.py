@@ -12,6 +12,7 @@ from moldau.sql.postgres.dialect.model import (
     FLOAT4,
     FLOAT8,
     INT4,
+    INTERVAL,
     NAME,
     TIME,
     TIMESTAMP,
@@ -148,6 +149,8 @@ def _construct(call: Call, scope: Scope) -> Value | None:
             values = unified(call.arguments, scope)
             if call.name != "coalesce":
                 comparable(values[0])
+            if call.name != "coalesce" and values[0].type == INTERVAL:
+                return _extreme_interval(values, ">" if call.name == "greatest" else "<")
             return Value(f"{call.name}({', '.join(map(str, values))})", values[0].type)
         case "nullif", [left, right]:
             return _nullif(left, right, scope)
@@ -160,6 +163,12 @@ def _construct(call: Call, scope: Scope) -> Value | None:
         case name, [value] if name in TYPES:
             return scope.context.cast(value, TYPES[name])
     return None
+
+
+def _extreme_interval(values: list[Value], operator: str) -> Value:
+    """Translate greatest or least. DuckDB's functions compare field by field, so that 1 month would exceed 45 days."""
+    choice = f"if(pg_best IS NULL OR pg_next {operator} pg_best, pg_next, pg_best)"
+    return Value(f"list_reduce([{', '.join(map(str, values))}], lambda pg_best, pg_next: {choice})", INTERVAL)
 
 
 def _nullif(left: Value, right: Value, scope: Scope) -> Value:

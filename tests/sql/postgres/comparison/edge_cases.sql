@@ -1,4 +1,4 @@
--- Cases of formatting, JSON and arrays that the generator does not reach.
+-- Cases that the generator reaches rarely or never.
 -- Each must give PostgreSQL's result, or fail in both databases.
 
 SELECT to_char(created, ''), to_char(shipped, '"a\"b" \"YYYY\" it''s 100% {0}'), to_char(due, 'TMMonth FM-') FROM orders;
@@ -47,3 +47,5 @@ SELECT '{1.5}'::int[];
 SELECT tags::text::text[], sizes::text::int8[], array_to_string(tags, status), string_to_array(note, ',', '') FROM orders;
 SELECT id, generate_subscripts(tags, 1), array_ndims(tags), array_length(tags, 2), 0 || sizes FROM orders;
 SELECT array_agg(DISTINCT quantity), array_agg(details ORDER BY id) FROM orders;
+
+SELECT greatest(shipped - due, '1 month'), least(shipped - due, '1 month'), greatest(INTERVAL '24 hours', '1 day') FROM orders;

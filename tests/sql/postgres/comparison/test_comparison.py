@@ -80,7 +80,7 @@ def test_95_percent_of_reporting_queries_succeed_on_the_real_port(real_port):
     assert len(rejected) <= 0.05 * len(findings), rejected
 
 
-def test_edge_cases_of_formatting_json_and_arrays(comparison):
+def test_edge_cases_give_the_same_result_or_fail_in_both(comparison):
     findings = {query: comparison.check(query, ZONE) for query in queries_of("edge_cases")}
     assert not with_verdict(findings, *SILENT, Verdict.INVALID, Verdict.REJECTED)
 
