@@ -23,7 +23,7 @@ from moldau.serialization.changes.column_values import Conversion, dump_json
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.serialization.changes.wrappers import is_envelope
-from moldau.streams.columnar.binary import Flags, column_of, lines_of, nulls
+from moldau.streams.columnar.binary import Flags, column_of, first_bytes, lines_of, nulls, single
 from moldau.streams.columnar.json_templates import Matches
 from moldau.streams.columnar.projections.avro_projection import avro_as_json
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
@@ -169,7 +169,7 @@ def read_rows(form: RowFormat, values: ValueSpans, keys: pl.Series) -> list[byte
     """Convert plain JSON objects to the internal rows of a SQL table. `keys` has the records' internal keys.
 
     An object is converted only if it is valid, has the same layout as the first object, and has key columns that match
-    its record key. Any other object gives None.
+    its record key. The objects may omit a key of one column. Any other object gives None.
     """
     with suppress(*UNREADABLE):
         matches, outputs = Matches(values, decode=lambda _path, _index, text: text), {}
@@ -178,9 +178,27 @@ def read_rows(form: RowFormat, values: ValueSpans, keys: pl.Series) -> list[byte
             if path := (column,) if (column,) in matches.cells else spellings.get(column.encode().lower()):
                 outputs[column] = Output(path, cell_rule(UNKNOWN_TYPE, kind), bytes)
         # The reader of single rows must handle envelopes and JsonConverter's wrappers.
-        if not ({b"op", b"source"} <= spellings.keys() or {b"schema", b"payload"} == spellings.keys()):
-            fields, key = form.captured_outputs(outputs)
-            key = [Output(path, rule._replace(accepts=rule.accepts & (INT | TEXT | UUID))) for path, rule, _ in key]
-            has_key = matches.column(_internal_keys(matches.arrays(key), len(key))) == keys
-            return matches.column(matches.objects(fields)[0]).zip_with(has_key, nulls(len(keys))).to_list()
+        if {b"op", b"source"} <= spellings.keys() or {b"schema", b"payload"} == spellings.keys():
+            return [None] * len(keys)
+        if len(form.key_columns) == 1 and form.key_columns[0].encode().lower() not in spellings:
+            rows = read_rows(form, _with_key_column(form, values, keys), keys)
+            # Leave a row to the reader of single rows, which warns if the objects have none of the table's columns.
+            rows[matches.at[0]] = None
+            return rows
+        fields, key = form.captured_outputs(outputs)
+        key = [Output(path, rule._replace(accepts=rule.accepts & (INT | TEXT | UUID))) for path, rule, _ in key]
+        has_key = matches.column(_internal_keys(matches.arrays(key), len(key))) == keys
+        return matches.column(matches.objects(fields)[0]).zip_with(has_key, nulls(len(keys))).to_list()
     return [None] * len(keys)
+
+
+def _with_key_column(form: RowFormat, values: ValueSpans, keys: pl.Series) -> ValueSpans:
+    """Insert each key into its JSON object as the first member. A value that is no object becomes null.
+
+    The keys are not escaped, so the caller must check that the member's value equals the key.
+    """
+    (column,) = form.key_columns
+    quote = b"" if form.narrowed(column, CellRule(INT)).accepts else b'"'
+    starts = single(b"{" + dump_json(column) + b":" + quote) + keys + single(quote + b",")
+    sizes = np.where(first_bytes(values) == ord("{"), values.sizes - 1, -1)
+    return lines_of(starts + column_of(ValueSpans(values.data, values.begins + 1, sizes)))

@@ -274,10 +274,13 @@ def test_a_batch_is_decoded_like_single_events(
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 @pytest.mark.parametrize("key_form", ["internal", "object", "json", "avro"])
-def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed: int) -> None:
+@pytest.mark.parametrize("omits_key", [False, True])
+def test_a_batch_of_plain_rows_is_converted_like_single_rows(omits_key: bool, key_form: str, seed: int) -> None:
     random = Random(f"{key_form} {seed}")
     producer = Producer(random, "avro" if key_form == "avro" else "json", [0, 0.003, 0.02][seed % 3])
     writer, pick = Producer(random, "json", producer.odds), producer.pick
+    if omits_key:
+        producer.key = producer.key[:1]
     writer.key, writer.names = producer.key, producer.names
     keys, values, spelled = [], [], random.choice([str.lower, str.upper])
     for _ in range(EVENTS):
@@ -287,8 +290,10 @@ def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed
         data = dump_json([*key.values()]) if len(key) > 1 else str(*key.values()).encode()
         with suppress(ValueError):  # Avro cannot encode an odd value.
             data = data if key_form == "internal" else producer.encode(key, producer.key)
-        keys.append(pick(data, None, b"7", b" " + data))
+        keys.append(pick(data, None, b"7", b" " + data, b"07", b"-0", b'7,"a":1', b'a"', b"\\N", b"\xff"))
         value = {spelled(name): cell for name, cell in row.items()} | pick({}, {"op": "c", "source": {}})
+        if omits_key and pick(True, False):
+            value.pop(spelled(*producer.key))
         values.append(None if random.random() < 0.1 else writer.encode(value, []))
     listed = from_lists(keys, values, range(EVENTS), range(EVENTS), [pick([], [(RETRACTION, b"")]) for _ in keys])
     records = RecordColumns(
@@ -307,9 +312,9 @@ def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed
         return errors, indexes, *zip(result.pairs(), result.offsets, strict=True)
 
     singly = convert()
-    with patch.object(formatted_rows, "BATCH_MIN", 1), patch.object(form, "row", wraps=form.row) as single:
+    with patch.object(formatted_rows, "BATCH_MIN", 1), patch.object(form, "key", wraps=form.key) as single:
         assert convert() == singly
-    assert producer.odds or "day" in key or (single.call_count, singly[0]) == (0, [])
+    assert producer.odds or "day" in key or (single.call_count, singly[0]) == (values.count(None) + omits_key, [])
 
 
 @pytest.mark.slow
