@@ -14,6 +14,7 @@ from moldau import __version__
 from moldau.sql.database import Database
 from moldau.sql.errors import ClusterError, QueryCancelled, QueryError
 from moldau.sql.postgres.catalog.contents import SCHEMA, CatalogContents
+from moldau.sql.postgres.catalog.parameter_types import type_probes
 from moldau.sql.postgres.catalog.rewriting import catalog_types, rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
 from moldau.sql.postgres.catalog.spellings import (
@@ -112,7 +113,9 @@ class PostgresQueries:
             return self._describe_in_dialect(text, parameter_types, settings)
         query = self._prepare(text, settings)
         types = {number: kind for number, kind in enumerate(parameter_types, 1) if kind}
-        if query.parameters - set(types):
+        if query.parameters - set(types) and not query.uses_catalog:
+            types = self._basic_types(query, types)
+        if query.parameters - set(types) and (query.uses_catalog or self._rejects_strings(query, types)):
             from moldau.sql.postgres.catalog.inference import described_types  # slow to import
 
             types = described_types(
@@ -124,6 +127,27 @@ class PostgresQueries:
             column_types = catalog_types(column_types)
         count = max([len(parameter_types), *query.parameters])
         return Description(columns, column_types, [types.get(number, "VARCHAR") for number in range(1, count + 1)])
+
+    def _basic_types(self, query: _Translation, declared: Mapping[int, str]) -> dict[int, str]:
+        """Return the declared types, and those of the parameters that are compared, cast or used in arithmetic."""
+        types = dict(declared)
+        for number, probe in type_probes(self._database.duckdb, query.text, query.parameters - set(types)).items():
+            with _ignoring_invalid_query(), self._database.query(with_null_parameters(probe, types)) as result:
+                types[number] = result.types[0]
+        return types
+
+    def _rejects_strings(self, query: _Translation, types: Mapping[int, str]) -> bool:
+        """Return whether a query is invalid if its parameters without a type are strings."""
+        values: dict[str, Any] = {str(number): "1" for number in query.parameters - set(types)}
+        for number in query.parameters & set(types):
+            values[str(number)] = None
+        try:
+            with self._database.query(f"DESCRIBE {query.text}", values):
+                return False
+        except (QueryCancelled, ClusterError):
+            raise
+        except QueryError as error:
+            return "Binder Error" in str(error)
 
     @cached_property
     def _catalog(self) -> CatalogContents:

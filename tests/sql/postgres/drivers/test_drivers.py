@@ -37,6 +37,20 @@ def test_asyncpg(url):
     asyncio.run(story())
 
 
+def test_asyncpg_can_pass_strings_where_the_dialect_of_duckdb_casts_them(url):
+    import asyncpg
+
+    async def story():
+        connection = await asyncpg.connect(url, server_settings={"moldau.dialect": "duckdb"})
+        query = "SELECT time_bucket($1, day), left(shop, $2) FROM totals WHERE shop IN (SELECT unnest($3))"
+        try:
+            return await connection.fetch(query, "1 day", "3", ["north"])
+        finally:
+            await connection.close()
+
+    assert asyncio.run(story()) == [(date(2026, 5, 4), "nor")]
+
+
 def test_django(url):
     program = [sys.executable, Path(__file__).with_name("django_shop.py"), str(urlsplit(url).port)]
     results = json.loads(subprocess.check_output(program))
