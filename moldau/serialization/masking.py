@@ -24,9 +24,12 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from moldau.core.base.documents import load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.text import decode_text
+from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
@@ -202,11 +205,28 @@ def _without(value: Any, path: FieldPath, text: str) -> Any:
         inner = rest if name == "*" or name.isdigit() else path
         chosen = int(name) if name.isdigit() else None
         return [_without(item, inner, text) if chosen in (None, index) else item for index, item in enumerate(value)]
+    if isinstance(value, str):
+        return _without_in_json(value, path, text)
     if not isinstance(value, dict):
         return value
     if path == ("**",):
         return text
     return {key: mask_fields(field, _paths_below(str(key), path), text) for key, field in value.items()}
+
+
+def _without_in_json(value: str, path: FieldPath, text: str) -> str:
+    """Mask a path inside a string that holds a JSON object or array, as captured JSON columns do.
+
+    The string keeps its notation if the path matches nothing.
+    """
+    if path in _OPAQUE_FIELDS or not value.lstrip().startswith(("{", "[")):
+        return value
+    try:
+        document = load_json(value)
+    except (msgspec.DecodeError, ValueError):
+        return value
+    masked = _without(document, path, text)
+    return value if masked == document else dump_json(masked).decode()
 
 
 def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
