@@ -29,7 +29,7 @@ from moldau.sql.result import Result, no_rows, result_of
 from moldau.sql.run import QueryRun
 from moldau.sql.side_effects import has_lasting_effects, reject_piped_input
 from moldau.sql.statements import Statement
-from moldau.sql.tables import Inference, ScannedTable, quoted
+from moldau.sql.tables import Inference, Origins, ScannedTable, quoted
 
 # A scan that DuckDB has optimized away is detected by an EMPTY_RESULT in the plan. These optimizers can remove a scan
 # without leaving that sign, so they are disabled.
@@ -65,8 +65,8 @@ class Translated(NamedTuple):
     reads_json_members: bool
 
 
-# Translates a query while its tables are registered. The argument changes whenever their columns do.
-Translator = Callable[[Hashable], Translated]
+# Translates a query while its tables are registered. The first argument changes whenever their columns do.
+Translator = Callable[[Hashable, Origins], Translated]
 
 
 class Execution:
@@ -135,11 +135,23 @@ class Execution:
     def _translation(self, translate: Translator) -> str:
         """Return the statement in DuckDB's dialect, for the current columns of the open tables."""
         columns = tuple(
-            (schema, name, table.select, tuple(table.inference.bind() if table.inference else table.schema))
+            (
+                schema,
+                name,
+                table.select,
+                table.origin,
+                tuple(table.inference.bind() if table.inference else table.schema),
+            )
             for schema, tables in {"": self._tables, **self._schemas}.items()
             for name, table in tables.items()
         )
-        text, reads_json_members = translate(columns)
+        origins: Origins = {
+            (schema.lower(), name): table.origin
+            for schema, tables in self._schemas.items()
+            for name, table in tables.items()
+            if table.origin
+        }
+        text, reads_json_members = translate(columns, origins)
         return self._text_for_views(text) if reads_json_members else text
 
     def _text_for_views(self, text: str) -> str:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
+from moldau.client.views.captured_tables import SourceType
 from moldau.sql.filters import RecordFilter
 
 
@@ -20,6 +21,16 @@ class Scan(NamedTuple):
     columns: Sequence[str]
     filter: RecordFilter | None = None
     is_sample: bool = False
+
+
+class Origin(NamedTuple):
+    """The key of a captured table, and the types that its columns have in the source database."""
+
+    key: tuple[str, ...] = ()
+    types: tuple[tuple[str, SourceType], ...] = ()
+
+
+Origins = Mapping[tuple[str, ...], Origin]  # by schema and table name, in lower case
 
 
 class Inference(Protocol):
@@ -68,6 +79,7 @@ class ScannedTable:
     uses_json: bool = False
     compares_text_times: bool = False
     with_inferred_types: Callable[[], ScannedTable] | None = None
+    origin: Origin | None = None
 
 
 def quoted(name: str) -> str:

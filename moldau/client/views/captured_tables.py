@@ -19,6 +19,19 @@ from moldau.core.base.decoding import prepared
 
 # A prefix with one of these names gets no schema, because the name already has a meaning in queries.
 _RESERVED = ("public", "main", "memory", "temp", "system", "pg_catalog", "information_schema", "postgres_catalog")
+# Records hold these types of PostgreSQL as text, and SQL cannot compare them as PostgreSQL does.
+OPAQUE_TYPES = (
+    "citext",
+    "cidr",
+    "ltree",
+    "timetz",
+    "int4range",
+    "int8range",
+    "numrange",
+    "tsrange",
+    "tstzrange",
+    "daterange",
+)
 
 
 class ColumnRename(NamedTuple):
@@ -28,6 +41,16 @@ class ColumnRename(NamedTuple):
     new: str | None
     time_ms: int
     id: str  # the id in the header `moldau.renames`
+
+
+class SourceType(NamedTuple):
+    """A column's type in PostgreSQL, or that of its elements. Only an enum has `labels`, which are in sort order."""
+
+    name: str
+    labels: tuple[str, ...] = ()
+
+
+MASKED = SourceType("masked")  # the connector replaces the column's values
 
 
 class TableDeclaration(msgspec.Struct, frozen=True):
@@ -45,6 +68,7 @@ class TableDeclaration(msgspec.Struct, frozen=True):
         delimiter: The connector's `topic.delimiter`.
         has_snapshots: Whether the connector reads the rows that were written or changed without a change event.
         connector: The name of the connector that keeps the declaration up to date.
+        source_types: The types that compare or print differently from their columns' DuckDB types, by column.
     """
 
     prefix: str
@@ -58,6 +82,7 @@ class TableDeclaration(msgspec.Struct, frozen=True):
     delimiter: str = "."
     has_snapshots: bool = True
     connector: str = ""
+    source_types: dict[str, SourceType] = {}
 
     @property
     def topic(self) -> str:

@@ -62,10 +62,14 @@ def declaration_of(
     """Return the declaration that replaces `stored`. `converters` are those of the key and the value."""
     columns = {name: sql_type(field) for name, field in layout.value.fields["after"].fields.items()}
     renames = all_renames(layout.renames, stored, now_ms)
+    source_types = source.history.source_types.get(table, {})
     # A missing column was not dropped, unless the renames say so.
     if stored is not None and not layout.is_complete and renames == stored.renames:
         kept = {name: kind for name, kind in stored.columns.items() if source.columns.match(f"{table}.{name}")}
         if columns.keys() < kept.keys():
+            source_types = {
+                name: kind for name, kind in stored.source_types.items() if name not in columns
+            } | source_types
             columns = kept | columns
     key = () if layout.key is None else tuple(layout.key.fields)
     if not key and stored is not None and not layout.is_complete:  # a truncate event has no key
@@ -83,6 +87,7 @@ def declaration_of(
         delimiter=source.delimiter,
         has_snapshots=source.reread_obstacle(table) is None and source.snapshot_select(table) is None,
         connector=source.name,
+        source_types={name: source_types[name] for name in columns if name in source_types},
     )
 
 

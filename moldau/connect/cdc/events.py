@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import structs
 
+from moldau.client.views.captured_tables import MASKED, SourceType
 from moldau.connect.cdc.connector import DEBEZIUM_VERSION, CaptureSource
 from moldau.connect.cdc.masks import Mask
 from moldau.connect.cdc.names import TableId, adjusted
@@ -50,6 +51,7 @@ class Column(NamedTuple):
     # The value that replaces NULL in a required column without a default. If this is None, the zero value of the
     # schema's type is used.
     zero: Any = None
+    source_type: SourceType | None = None  # for the table's declaration; no record has it
 
 
 class Field(NamedTuple):
@@ -109,6 +111,8 @@ class TableEvents:
         selected = (field for name, field in known.items() if connector.columns.match(f"{table}.{name}"))
         self.fields = [self._masked(field, columns[field.at]) for field in selected]
         self.column_names = [columns[field.at].name for field in self.fields]
+        source_types = {field.name: MASKED if field.mask else columns[field.at].source_type for field in self.fields}
+        connector.history.source_types[table] = {name: kind for name, kind in source_types.items() if kind}
         for used in (self.key_fields, self.fields):
             _require_distinct(table, columns, used)
         self.key_schema = self._struct("Key", self.key_fields) if self.key_fields else None

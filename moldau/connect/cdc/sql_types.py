@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from moldau.client.views.captured_tables import OPAQUE_TYPES, SourceType
 from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.records import Schema
 
@@ -42,6 +45,14 @@ def sql_type(schema: Schema) -> str:
     if schema.type == "decimal":
         return _decimal(int(schema.parameters.get(PRECISION, _DIGITS_MAX)), schema.scale or 0)
     return _BY_NAME.get((schema.name or "").rpartition(".")[2]) or _BY_TYPE.get(schema.type, "JSON")
+
+
+def source_type(name: str, modifier: int, labels: Sequence[str] | None) -> SourceType | None:
+    """Return what a declaration says about a type of PostgreSQL, or None if its SQL type behaves in the same way."""
+    if labels:
+        return SourceType(name, tuple(labels))
+    loses_scale = name == "numeric" and (modifier < 0 or modifier >> 16 > _DIGITS_MAX)
+    return SourceType(name) if loses_scale or name in ("bpchar", "inet", "json", *OPAQUE_TYPES) else None
 
 
 def _decimal(precision: int, scale: int) -> str:

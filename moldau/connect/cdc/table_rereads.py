@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 from msgspec import structs
 
+from moldau.client.views.captured_tables import SourceType
 from moldau.connect.cdc.names import TableId, adjusted
 from moldau.connect.cdc.reread_protocols import Connector, Events, Headers, Source
 from moldau.connect.cdc.stored_state import pack, unpack
@@ -94,6 +95,7 @@ class TableHistory:
         self.captured: Callable[[], Iterable[TableId]] = tuple
         self.on_altered: Callable[[TableId], None] = lambda _: None
         self.has_lost_tables = False  # set when a table is dropped or renamed, until the declarations are reviewed
+        self.source_types: dict[TableId, dict[str, SourceType]] = {}  # the newest ones, for the declarations
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic

@@ -8,14 +8,14 @@ from contextlib import suppress
 import msgspec
 import pyarrow as pa
 
-from moldau.client.views.captured_tables import TableDeclaration
+from moldau.client.views.captured_tables import MASKED, TableDeclaration
 from moldau.sql.captured.changes import PROBLEM
 from moldau.sql.captured.columns import NOTES, ROUNDED, TableColumns
 from moldau.sql.captured.current_rows import CurrentRows
 from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
-from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.tables import Origin, Scan, ScannedTable
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.views.cache import ViewCache
 from moldau.sql.views.new_records import NotCacheable
@@ -44,7 +44,15 @@ class CapturedTable:
         """Return the table for DuckDB. Warn of the masked columns that the query names."""
         for name in filter(FieldUsage(self._run.text).names, self._columns.masked):
             self._run.warn(f"{self._name}: {name} is masked, so conditions, joins and aggregates use masked values")
-        return ScannedTable(self._columns.schema, self._scan, self._columns.select, rows=self._log.offset_count)
+        return ScannedTable(
+            self._columns.schema, self._scan, self._columns.select, rows=self._log.offset_count, origin=self._origin()
+        )
+
+    def _origin(self) -> Origin:
+        """Return the key and the source types. A masked column is plain text, and does not identify a row."""
+        types = self._table.source_types | dict.fromkeys(self._columns.masked, MASKED)
+        has_masked_key = any(types.get(name) == MASKED for name in self._table.key)
+        return Origin(() if has_masked_key else self._table.key, tuple(types.items()))
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
         self._rows = self._rows or self._current_rows()

@@ -15,9 +15,10 @@ from moldau.streams.sql.topics.captured_columns import CapturedColumns
 
 TOPIC = "shop.public.orders"
 DECLARATION = (
-    '{"prefix":"shop","namespace":"public","table":"orders","columns":{"id":"INTEGER","amount":"DECIMAL(9,2)"},'
+    '{"prefix":"shop","namespace":"public","table":"orders",'
+    '"columns":{"id":"INTEGER","state":"VARCHAR","amount":"DECIMAL(9,2)"},'
     '"key":["id"],"format":"json","key_format":"json","renames":[["price","amount",1798371000000,"26871"]],'
-    '"delimiter":".","has_snapshots":true,"connector":"shop"}'
+    '"delimiter":".","has_snapshots":true,"connector":"shop","source_types":{"state":["st",["new","done"]]}}'
 )
 PINNED = '{"table":' + DECLARATION + ',"added":{"note":"VARCHAR"},"version":2}'
 FIRST = SnapshotMark(100, TOPIC, SnapshotState.READING)
@@ -28,6 +29,7 @@ AFTER = SnapshotMark(100, TOPIC, SnapshotState.READ, rows=2)
 def test_stored_samples_are_readable():
     table = decode_table(TOPIC, DECLARATION)
     assert table.key == ("id",)
+    assert table.source_types == {"state": ("st", ("new", "done"))}
     assert table.timed_renames == (("price", "amount", 1798371000000),)
     assert msgspec.json.decode(PINNED, type=CapturedColumns) == CapturedColumns(table, {"note": "VARCHAR"}, 2)
 

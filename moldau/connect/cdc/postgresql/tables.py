@@ -27,6 +27,7 @@ from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.source_info import SOURCE, Provenance, source_info
 from moldau.connect.cdc.postgresql.values.column_types import ColumnType, ColumnTypes, default_value
 from moldau.connect.cdc.schemas import optional
+from moldau.connect.cdc.sql_types import source_type
 from moldau.connect.cdc.transactions import TransactionMetadata
 from moldau.connect.converters.bit_strings import bits_headers
 from moldau.connect.records import EncodedRecords, Position, Schema, SourceRecord
@@ -176,7 +177,9 @@ class CapturedTable:
         default = default_value(kind, now.default) if now and now.type_oid == type_oid else None
         schema = structs.replace(kind.schema, optional=not is_required, default=default)
         zero = kind.parse(b"0") if stored.name == "numeric" else None
-        return Column(name, schema, stored.declared_name, kind.length, kind.scale, zero)
+        scalar = stored.element or stored
+        declared = source_type(scalar.name, scalar.modifier, scalar.labels)
+        return Column(name, schema, stored.declared_name, kind.length, kind.scale, zero, declared)
 
     def _build(self) -> None:
         """Build the table's record builder and JSON encoder from the current column schemas."""

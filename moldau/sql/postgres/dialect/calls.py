@@ -31,6 +31,7 @@ from moldau.sql.postgres.dialect.parsing import LAMBDA, excerpt, require_only
 from moldau.sql.postgres.dialect.predicates import as_json, comparable, operation, repeatable, unified
 from moldau.sql.postgres.dialect.rules.rejected import REJECTED
 from moldau.sql.postgres.dialect.scopes import Column, Scope
+from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key
 from moldau.sql.postgres.dialect.table import RULES, Call
 from moldau.sql.postgres.dialect.type_names import rounded_time
 from moldau.sql.postgres.dialect.windows import order_by, over
@@ -149,8 +150,8 @@ def _construct(call: Call, scope: Scope) -> Value | None:
             values = unified(call.arguments, scope)
             if call.name != "coalesce":
                 comparable(values[0])
-            if call.name != "coalesce" and values[0].type == INTERVAL:
-                return _extreme_interval(values, ">" if call.name == "greatest" else "<")
+            if call.name != "coalesce" and (values[0].type == INTERVAL or has_sort_key(values[0].type)):
+                return _extreme(values, ">" if call.name == "greatest" else "<")
             return Value(f"{call.name}({', '.join(map(str, values))})", values[0].type)
         case "nullif", [left, right]:
             return _nullif(left, right, scope)
@@ -165,10 +166,12 @@ def _construct(call: Call, scope: Scope) -> Value | None:
     return None
 
 
-def _extreme_interval(values: list[Value], operator: str) -> Value:
-    """Translate greatest or least. DuckDB's functions compare field by field, so that 1 month would exceed 45 days."""
-    choice = f"if(pg_best IS NULL OR pg_next {operator} pg_best, pg_next, pg_best)"
-    return Value(f"list_reduce([{', '.join(map(str, values))}], lambda pg_best, pg_next: {choice})", INTERVAL)
+def _extreme(values: list[Value], operator: str) -> Value:
+    """Translate greatest or least by comparing sort keys. In DuckDB's functions, 1 month would exceed 45 days."""
+    kind = values[0].type
+    is_better = f"{sort_key(Value('pg_next', kind))} {operator} {sort_key(Value('pg_best', kind))}"
+    choice = f"if(pg_best IS NULL OR {is_better}, pg_next, pg_best)"
+    return Value(f"list_reduce([{', '.join(map(str, values))}], lambda pg_best, pg_next: {choice})", kind)
 
 
 def _nullif(left: Value, right: Value, scope: Scope) -> Value:

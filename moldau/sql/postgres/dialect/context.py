@@ -19,9 +19,12 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
+from moldau.sql.postgres.dialect.source_types import cast_to_text, printed, reject_opaque
 from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Context, Rule
 
 _EXPRESSION_CHARACTERS_MAX = 16 << 20
+# These functions and operators see the padding of a char(n).
+_WITH_PADDING = ("~~", "~~*", "!~~", "!~~*", "~", "~*", "!~", "!~*", "octet_length")
 
 
 class QueryContext(Context):
@@ -41,11 +44,16 @@ class QueryContext(Context):
 
     def apply(self, call: Call) -> tuple[Value, Rule]:
         """Translate a call, and also return its rule. The value of a set-returning function is a list."""
+        if call.name in _WITH_PADDING and call.arguments and call.arguments[0].type.name == "bpchar":
+            call = replace(call, arguments=(printed(call.arguments[0]), *call.arguments[1:]))
         rule = choose(call.name, [argument.type for argument in call.arguments])
         if rule is None:
+            for argument in call.arguments:
+                reject_opaque(argument.type)
             raise mismatch(_no_match(call))
         element = self._element_type(call, rule)
         polymorphic = {"anyelement": element, "anyarray": element.array(), "record": Type("native", "STRUCT")}
+        polymorphic |= {argument.type.name: argument.type for argument in call.arguments if argument.type.source}
         arguments = []
         for argument, parameter in zip(call.arguments, rule.parameters, strict=True):
             if parameter in ("any", "anynonarray"):
@@ -72,8 +80,13 @@ class QueryContext(Context):
             return value
         if value.is_null or value.parameter:
             return self._null(value, target)
-        if target in STRINGS and (source in STRINGS or source == UNKNOWN):
+        is_text = source in STRINGS or source == UNKNOWN
+        if is_text and target.name == "inet":
+            return Value(f"py_inet({value})", target)
+        if (target in STRINGS or target.source) and (is_text or source.name == target.name):
             return replace(value, type=target)
+        if source.source:
+            return self.cast(cast_to_text(value), target)
         convert = CASTS.get((_cast_name(source), _cast_name(target)))
         if convert is None and "native" not in (source.name, target.name):
             raise unsupported(f"a cast from {source.name} to {target.name}")

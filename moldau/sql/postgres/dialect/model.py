@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from moldau.client.views.captured_tables import SourceType
 from moldau.sql.syntax import string_literal
 
 DIGITS_MAX = 38
@@ -21,6 +22,7 @@ class Type:
         precision: The number of digits that a numeric can hold.
         scale: How many of those digits follow the decimal point.
         is_padded: Whether a numeric may have more or fewer trailing zeros than it has in PostgreSQL.
+        source: The type in a captured database, if its values are held as text but do not behave like text.
     """
 
     name: str
@@ -29,6 +31,7 @@ class Type:
     precision: int = 0
     scale: int = 0
     is_padded: bool = False
+    source: SourceType | None = None
 
     def array(self) -> Type:
         """Return the type of an array whose elements have this type."""

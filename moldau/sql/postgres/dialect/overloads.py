@@ -15,7 +15,7 @@ _IMPLICIT = {
     for group in (NUMBERS, MOMENTS, STRINGS)
     for index, source in enumerate(group)
     for target in group[index + 1 :]
-} | {("time", "interval")}
+} | {("time", "interval"), ("enum", "text"), ("enum", "varchar"), ("bpchar", "text")}
 
 
 def is_operator(name: str) -> bool:
@@ -43,7 +43,7 @@ def common_type(types: Sequence[Type]) -> Type:
     if len(elements) == len(known):
         return common_type(elements).array()
     widest = known[0]
-    if all(kind in STRINGS for kind in known):
+    if all(kind in STRINGS or kind.name == "bpchar" for kind in known):
         return widest
     for kind in known:
         if (widest.name, kind.name) in _IMPLICIT:

@@ -19,6 +19,7 @@ from moldau.sql.postgres.dialect.model import (
     string,
 )
 from moldau.sql.postgres.dialect.scopes import Relation, Scope, references
+from moldau.sql.postgres.dialect.source_types import comparison_key, equality_key, reject_opaque
 from moldau.sql.postgres.dialect.table import VOLATILE, fill
 from moldau.sql.postgres.values.parameters import array_elements
 
@@ -50,6 +51,7 @@ def comparable(value: Value) -> Value:
     """Return a value that is sorted or grouped. Reject JSON, because DuckDB would compare its text."""
     if (value.type.element or value.type) in (JSON, JSONB):
         raise unsupported("sorting or grouping JSON", "read a member with ->>, or cast the value to text")
+    reject_opaque(value.type.element or value.type)
     return value
 
 
@@ -84,7 +86,9 @@ def is_null(value: Value, *, is_negated: bool) -> Value:
 def is_same(left: Value, right: Value, scope: Scope) -> Value:
     """Translate IS NOT DISTINCT FROM."""
     pairs = [_compared(first, second, scope) for first, second in _field_pairs(left, right)]
-    return junction("AND", (f"({first} IS NOT DISTINCT FROM {second})" for first, second in pairs))
+    return junction(
+        "AND", (f"({equality_key(first)} IS NOT DISTINCT FROM {equality_key(second)})" for first, second in pairs)
+    )
 
 
 def overlaps(left: Value, right: Value, scope: Scope) -> Value:
@@ -113,7 +117,7 @@ def in_list(value: Value, items: Sequence[Value], scope: Scope) -> Value:
     if len(items) < 2 or value.fields or value.type == JSONB or has_mixed_floats:
         return junction("OR", (operation("=", repeatable(value), item, scope) for item in items))
     value, *items = unified([value, *items], scope)
-    return Value(f"({value} IN ({', '.join(map(str, items))}))", BOOL)
+    return Value(f"({equality_key(value)} IN ({', '.join(map(equality_key, items))}))", BOOL)
 
 
 def over_query(symbol: str, quantifier: str, value: Value, query: Relation, scope: Scope) -> Value:
@@ -124,8 +128,8 @@ def over_query(symbol: str, quantifier: str, value: Value, query: Relation, scop
     if len(columns) != len(_fields(value)):
         raise mismatch("the subquery has the wrong number of columns")
     pairs = [_compared(field, column, scope) for field, column in zip(_fields(value), columns, strict=True)]
-    left = ", ".join(field.sql for field, _ in pairs)
-    right = ", ".join(column.sql for _, column in pairs)
+    left = ", ".join(comparison_key(symbol, field) for field, _ in pairs)
+    right = ", ".join(comparison_key(symbol, column) for _, column in pairs)
     return Value(f"(({left}) {symbol} {quantifier} (SELECT {right} FROM ({query.sql}) AS pg_rows))", BOOL)
 
 
@@ -146,7 +150,8 @@ def over_array(symbol: str, quantifier: str, value: Value, array: Value, scope: 
         items = [context.cast(item, array.type.element or UNKNOWN) for item in items]
         return over_items(symbol, quantifier, value, items, scope)
     if array.type == UNKNOWN and value.type.name != "native":
-        array = context.cast(array, named_type(context.common_type([value]).name).array())
+        element = value.type if value.type.source else named_type(context.common_type([value]).name)
+        array = context.cast(array, element.array())
     if array.type.element is None:
         raise mismatch(f"{quantifier} needs an array of scalars, or a subquery")
     operand = value if value.type == UNKNOWN else Value("pg_pair.operand", value.type)

@@ -23,6 +23,7 @@ from moldau.sql.postgres.dialect.parsing import is_duckdb_statement, parse, toke
 from moldau.sql.postgres.dialect.table import PYTHON_FUNCTIONS, RULES
 from moldau.sql.postgres.dialect.translator import Translation, translate
 from moldau.sql.result import Result
+from moldau.sql.tables import Origins
 
 _CACHED_QUERIES_MAX = 256
 _CACHED_CHARACTERS_MAX = 10_000  # the syntax tree of a longer query would keep megabytes in the cache
@@ -96,9 +97,9 @@ class DialectQueries:
         translations = []
         is_cached = len(text) + len(str(parameters)) <= _CACHED_CHARACTERS_MAX
 
-        def for_tables(columns: Hashable) -> Translated:
+        def for_tables(columns: Hashable, origins: Origins) -> Translated:
             attempt = self._attempt(text, tuple(parameters.items()), zone, columns) if is_cached else _Attempt()
-            attempt.translation = attempt.translation or self._translate(text, parameters, zone, attempt)
+            attempt.translation = attempt.translation or self._translate(text, parameters, zone, origins, attempt)
             translations.append(attempt.translation)
             return Translated(prefix + attempt.translation.sql, attempt.translation.reads_json_members)
 
@@ -111,7 +112,9 @@ class DialectQueries:
             raise
         return result, translations[-1]
 
-    def _translate(self, text: str, parameters: dict[int, Parameter], zone: str, attempt: _Attempt) -> Translation:
+    def _translate(
+        self, text: str, parameters: dict[int, Parameter], zone: str, origins: Origins, attempt: _Attempt
+    ) -> Translation:
         def describe(sql: str) -> list[tuple[str, str]]:
             self._prepare(sql)
             attempt.failed_probe = sql
@@ -124,7 +127,7 @@ class DialectQueries:
         tree = self._tree(text)
         assert tree is not None
         try:
-            translation = translate(tree, parameters, zone, describe)
+            translation = translate(tree, parameters, zone, describe, origins)
         except RecursionError:
             raise unsupported("such a deeply nested query") from None
         except (ValueError, ArithmeticError) as error:

@@ -11,7 +11,7 @@ from sqlglot import exp
 from moldau.sql.postgres.dialect.context import QueryContext
 from moldau.sql.postgres.dialect.errors import mismatch
 from moldau.sql.postgres.dialect.model import INT8, Value, adopted, from_duckdb
-from moldau.sql.tables import quoted
+from moldau.sql.tables import Origins, quoted
 
 
 class Column(NamedTuple):
@@ -58,6 +58,7 @@ class Binding:
         parameters: The value of each parameter, by number.
         describe: Returns the names and DuckDB types of a query's columns.
         translate_query: Translates a subquery.
+        origins: The keys and source types of the open captured tables.
         cte_stubs: The definitions of the query's WITH tables, with their stubs in place of their queries.
         reads_json_members: Whether the query reads a member of a JSON value with DuckDB's dot.
     """
@@ -66,6 +67,7 @@ class Binding:
     parameters: Mapping[int, Value]
     describe: Callable[[str], list[tuple[str, str]]]
     translate_query: Callable[[exp.Expr, Scope], Relation]
+    origins: Origins
     cte_stubs: list[str] = field(default_factory=list)
     reads_json_members: bool = False
 

@@ -12,10 +12,10 @@ from sqlglot import exp
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.expressions import condition, resolved, translate
-from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, NULL, numeric
+from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, NULL, Value, numeric
 from moldau.sql.postgres.dialect.names import UNNAMED, field_of, result_name
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
-from moldau.sql.postgres.dialect.predicates import comparable, unified
+from moldau.sql.postgres.dialect.predicates import comparable, repeatable, unified
 from moldau.sql.postgres.dialect.scopes import (
     Column,
     Relation,
@@ -26,6 +26,7 @@ from moldau.sql.postgres.dialect.scopes import (
     select_list,
     stub_of,
 )
+from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key
 from moldau.sql.postgres.dialect.sources import from_clause, renamed
 from moldau.sql.postgres.dialect.windows import direction, expanded_window
 from moldau.sql.tables import quoted
@@ -44,6 +45,8 @@ def translate_query(node: exp.Expr, outer: Scope) -> Relation:
             query = _select(node, scope)
         case exp.SetOperation():
             query = _set_operation(node, scope)
+            if node.args.get("order") and any(has_sort_key(column.value.type) for column in query.columns):
+                query = _projected(query, query.columns)  # DuckDB cannot sort a set operation by an expression
         case exp.Values():
             query = _values(node, scope)
         case exp.Subquery() | exp.Paren():
@@ -111,7 +114,7 @@ def _distinct(node: exp.Select, scope: Scope) -> str:
     if not distinct:
         return ""
     if keys := distinct.args.get("on"):
-        return f"DISTINCT ON ({', '.join(_sort_key(key, scope.aliases, scope) for key in keys.expressions)}) "
+        return f"DISTINCT ON ({', '.join(_key(key, scope.aliases, scope)[0] for key in keys.expressions)}) "
     for column in scope.aliases:
         comparable(column.value)
     return "DISTINCT "
@@ -131,26 +134,33 @@ def _group_key(node: exp.Expr, scope: Scope) -> str:
     bare = node.unnest()
     if isinstance(bare, exp.Column) and find_column(scope.columns, name_of(bare.this)):
         return comparable(translate(node, scope)).sql
-    return _sort_key(node, scope.aliases, scope)
+    return _key(node, scope.aliases, scope)[0]
 
 
-def _sort_key(node: exp.Expr, columns: list[Column], scope: Scope) -> str:
-    """Translate an item of ORDER BY. A number or the name of a result column means that column."""
+def _key(node: exp.Expr, columns: list[Column], scope: Scope) -> tuple[str, Value]:
+    """Return the SQL and the value of a key for sorting or grouping. It may be a result column's number or name."""
     bare = node.unnest()
     if isinstance(bare, exp.Literal) and bare.is_int:
         position = int(bare.name)
         if not 1 <= position <= len(columns):
             raise mismatch(f"the position {position} is not in the select list")
-        comparable(columns[position - 1].value)
-        return str(position)
+        return str(position), comparable(columns[position - 1].value)
     if isinstance(bare, exp.Column) and not bare.table:
         name = name_of(bare.this)
         if name == "all" and not bare.this.args.get("quoted"):
-            return "ALL"
+            if any(has_sort_key(column.value.type) for column in columns):
+                raise unsupported("ORDER BY ALL with a type such as an enum", "list the columns")
+            return "ALL", NULL
         if (column := find_column(columns, name)) and (column.name == name or not scope.column(name)):
-            comparable(column.value)
-            return str(columns.index(column) + 1)
-    return comparable(translate(node, scope)).sql
+            return str(columns.index(column) + 1), comparable(column.value)
+    value = comparable(translate(node, scope))
+    return value.sql, value
+
+
+def _sort_key(node: exp.Expr, columns: list[Column], scope: Scope) -> str:
+    """Translate an item of ORDER BY."""
+    sql, value = _key(node, columns, scope)
+    return sql if sort_key(value) == value.sql else sort_key(repeatable(value))
 
 
 def _order(node: exp.Expr, columns: list[Column], scope: Scope) -> str:

@@ -24,8 +24,9 @@ from moldau.sql.postgres.dialect.scopes import (
     select_list,
     stub_of,
 )
+from moldau.sql.postgres.dialect.source_types import with_source_type
 from moldau.sql.postgres.dialect.table import Call
-from moldau.sql.tables import quoted
+from moldau.sql.tables import Origin, quoted
 
 
 def from_clause(first: exp.Expr, joins: Sequence[exp.Expr], scope: Scope) -> str:
@@ -151,14 +152,19 @@ def _table(node: exp.Table, scope: Scope) -> str:
     if len(parts) == 2 and parts[0].lower() == "public":
         del parts[0]
     sql = ".".join(map(quoted, parts))
-    return _bound_table(sql, scope.binding.describe(f"FROM {sql}"), name, node, scope)
+    origin = scope.binding.origins.get(tuple(map(str.lower, parts)), Origin())
+    return _bound_table(sql, scope.binding.describe(f"FROM {sql}"), origin, name, node, scope)
 
 
-def _bound_table(sql: str, types: list[tuple[str, str]], default_name: str, node: exp.Expr, scope: Scope) -> str:
+def _bound_table(
+    sql: str, types: list[tuple[str, str]], origin: Origin, default_name: str, node: exp.Expr, scope: Scope
+) -> str:
     """Add a table whose columns DuckDB has described to a scope, and return its SQL."""
     name = _name(node, default_name)
     alias = scope.new_alias(name)
     columns = [Column(column, adopted(f"{alias}.{quoted(column)}", kind)) for column, kind in types]
+    source_types = dict(origin.types)
+    columns = [Column(column, with_source_type(value, source_types.get(column))) for column, value in columns]
     _add(Source(name, alias, renamed(columns, node), stub_of(columns)), scope)
     return f"{sql} AS {alias}"
 
@@ -170,7 +176,7 @@ def _function(node: exp.Expr, scope: Scope) -> str:
     if call.name != "unnest" and not has_rule(call):
         sql = unchanged(call) + (" WITH ORDINALITY" if is_numbered else "")
         alias = scope.new_alias(_name(node, call.name))  # DuckDB may name the only column after it
-        return _bound_table(sql, scope.describe(f"{alias}.*", f", {sql} AS {alias}"), call.name, node, scope)
+        return _bound_table(sql, scope.describe(f"{alias}.*", f", {sql} AS {alias}"), Origin(), call.name, node, scope)
     calls = [call]
     if call.name == "unnest":
         calls = [replace(call, arguments=(argument,)) for argument in call.arguments] or calls

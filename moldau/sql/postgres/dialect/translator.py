@@ -21,6 +21,7 @@ from moldau.sql.postgres.dialect.rules.numerics import SCALE_MAX, digits_of
 from moldau.sql.postgres.dialect.scopes import Binding, Column, Scope, references, select_list
 from moldau.sql.postgres.dialect.selects import translate_query
 from moldau.sql.postgres.types import POSTGRES_PREFIX, postgres_type
+from moldau.sql.tables import Origins
 
 for _module in pkgutil.iter_modules(rules.__path__):
     import_module(f"{rules.__name__}.{_module.name}")
@@ -37,12 +38,16 @@ class Translation(NamedTuple):
 
 
 def translate(
-    tree: exp.Expr, parameters: Mapping[int, Parameter], zone: str, describe: Callable[[str], list[tuple[str, str]]]
+    tree: exp.Expr,
+    parameters: Mapping[int, Parameter],
+    zone: str,
+    describe: Callable[[str], list[tuple[str, str]]],
+    origins: Origins,
 ) -> Translation:
     """Translate a query. `describe` returns the names and types of the columns of a query in DuckDB's dialect."""
     context = QueryContext(zone)
     values = {number: parameter_value(number, parameter, context) for number, parameter in parameters.items()}
-    scope = Scope(Binding(context, values, describe, translate_query))
+    scope = Scope(Binding(context, values, describe, translate_query, origins))
     query = scope.query(tree)
     if any(column.value.fields for column in query.columns):
         raise unsupported("a row as a result column", "select its fields, or use to_json")

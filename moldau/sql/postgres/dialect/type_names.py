@@ -46,6 +46,8 @@ def type_name(node: exp.Expr) -> str:
 def cast_to(value: Value, node: exp.Expr, scope: Scope) -> Value:
     """Translate a cast to the type that a node names."""
     name = type_name(node)
+    if source := _source_type(name.removesuffix("[]"), scope):
+        return scope.context.cast(value, source.array() if name.endswith("[]") else source)
     if name.rstrip("[]") in _DUCKDB_TYPES:
         return scope.bound(f"CAST({value} AS {node.sql('duckdb', comments=False)})")
     if name == "varchar" and node.expressions:
@@ -75,6 +77,17 @@ def rounded_time(value: Value, digits: int) -> Value:
         return value
     rounded = f"round(epoch_us({{0}}) - {_YEAR_2000_US}, {digits - _SECOND_DIGITS}) + {_YEAR_2000_US}"
     return typed(fill(f"if(isinf({{0}}), {{0}}, make_{value.type.name}({rounded}))", value), value.type)
+
+
+def _source_type(name: str, scope: Scope) -> Type | None:
+    """Return the enum or inet type that has this name, if a column of the query's tables has that type."""
+    name = name.rpartition(".")[2].strip('"')
+    for level in () if name in TYPES else scope.levels():
+        for _, value in level.columns:
+            kind = value.type.element or value.type
+            if kind.source and kind.name in ("enum", "inet") and kind.source.name.lower() == name:
+                return kind
+    return None
 
 
 def _modifiers(node: exp.Expr) -> list[int]:

@@ -10,6 +10,7 @@ from moldau.sql.postgres.dialect.model import INT8, INTERVAL, NUMBERS, UNKNOWN, 
 from moldau.sql.postgres.dialect.parsing import name_of, require_only
 from moldau.sql.postgres.dialect.predicates import comparable
 from moldau.sql.postgres.dialect.scopes import Scope
+from moldau.sql.postgres.dialect.source_types import sort_key
 
 
 def direction(term: exp.Expr) -> str:
@@ -21,7 +22,7 @@ def direction(term: exp.Expr) -> str:
 
 def order_by(node: exp.Expr, scope: Scope) -> str:
     """Translate the ORDER BY of an aggregate or window."""
-    terms = [f"{comparable(translate(term.this, scope))} {direction(term)}" for term in node.expressions]
+    terms = [f"{sort_key(comparable(translate(term.this, scope)))} {direction(term)}" for term in node.expressions]
     return f" ORDER BY {', '.join(terms)}"
 
 

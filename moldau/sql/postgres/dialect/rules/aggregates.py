@@ -18,6 +18,7 @@ from moldau.sql.postgres.dialect.model import (
 )
 from moldau.sql.postgres.dialect.rules.intervals import interval_of, interval_parts
 from moldau.sql.postgres.dialect.rules.numerics import INEXACT, digits_of
+from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key, sorted_list
 from moldau.sql.postgres.dialect.table import Call, checked, fill, rule, same
 
 _EXACT = "int2|int4|int8|numeric"
@@ -29,13 +30,19 @@ same("sum(int2|int4) -> int8", "sum(float4|float8) -> $1", "avg(float4|float8) -
 same("row_number() -> int8", "rank() -> int8", "dense_rank() -> int8", "ntile(int4) -> int4")
 same("percent_rank() -> float8", "cume_dist() -> float8", "regr_count(float8, float8) -> int8")
 for _name in ("min", "max"):
-    same(f"{_name}({_EXACT}|float4|float8|text|date|time|timestamp|timestamptz|interval|anyarray) -> $1")
+    same(f"{_name}({_EXACT}|float4|float8|text|date|time|timestamp|timestamptz|interval) -> $1")
 for _name in ("bit_and", "bit_or", "bit_xor"):
     same(f"{_name}(int2|int4|int8) -> $1")
 for _name in ("first_value", "last_value", "lag", "lead", "any_value"):
     same(f"{_name}(anyelement) -> anyelement")
 for _name in ("lag", "lead"):
     same(f"{_name}(anyelement, int4) -> anyelement", f"{_name}(anyelement, int4, anyelement) -> anyelement")
+
+
+@rule("min(enum|bpchar|inet|anyarray) -> $1", "max(enum|bpchar|inet|anyarray) -> $1")
+def _extreme(call: Call) -> str:
+    [value] = call.arguments
+    return call.aggregate(f"arg_{call.name}", value, sort_key(value)) if has_sort_key(value.type) else unchanged(call)
 
 
 @rule("nth_value(anyelement, int4) -> anyelement")
@@ -129,7 +136,9 @@ def _sorted_values(call: Call) -> str:
         raise mismatch(f"{call.name} needs WITHIN GROUP (ORDER BY ...)")
     values = replace(call, order="").aggregate("list", call.arguments[-1])
     direction = call.order.split()[-3]  # the clause ends as in DESC NULLS FIRST
-    return f"list_sort(list_filter({values}, lambda pg_item: pg_item IS NOT NULL), '{direction}')"
+    return sorted_list(
+        f"list_filter({values}, lambda pg_item: pg_item IS NOT NULL)", call.arguments[-1].type, direction
+    )
 
 
 def _reject_distinct(call: Call) -> None:

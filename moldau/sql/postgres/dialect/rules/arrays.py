@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import BOOL, JSON, JSONB, NULL, TEXT, Type, Value, string, typed
+from moldau.sql.postgres.dialect.source_types import sorted_list
 from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rewritten, rule
 
 _UNQUOTED = r'(?:[^\s{},"\\]|\\.)'
@@ -50,6 +52,8 @@ _SEARCHES = {
 def _search(call: Call) -> str:
     if call.arguments[0].type.element in (JSON, JSONB):
         raise unsupported(f"{call.name} for an array of JSON values", "unnest the array")
+    if (element := call.arguments[0].type.element) and element.source and element.name != "enum":
+        raise unsupported(f"{call.name} for an array of {element.name}", "cast it to text[]")
     return fill(_SEARCHES[call.name], *call.arguments)
 
 
@@ -143,6 +147,9 @@ def py_join(texts: list[str | None], separator: str) -> str:
 
 def collected(call: Call, value: Value | str) -> str:
     """Return SQL that aggregates a value to a list. PostgreSQL sorts the values in order to remove duplicates."""
+    if call.is_distinct and isinstance(value, Value) and value.type.source:
+        direction, _, nulls = (call.order or "ASC NULLS LAST").split()[-3:]
+        return sorted_list(replace(call, order="").aggregate("list", value), value.type, direction, nulls)
     values = call.aggregate("list", value)
     return f"list_sort({values}, 'ASC', 'NULLS LAST')" if call.is_distinct and not call.order else values
 
@@ -154,6 +161,8 @@ def item_of(array: Value) -> Value:
 
 
 def _element_texts(context: Context, array: Value) -> str:
+    if item_of(array).type.source:
+        return array.sql
     if array.type.element == BOOL:  # unlike a cast to text, an array shows "t" and "f"
         return f"list_transform({array}, lambda pg_item: left(pg_item::VARCHAR, 1))"
     return context.cast(array, TEXT.array()).sql

@@ -8,6 +8,7 @@ from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.formats.json_text import dump
 from moldau.sql.postgres.dialect.model import BOOL, INTEGERS, JSON, JSONB, TEXT, Value
 from moldau.sql.postgres.dialect.rules.arrays import collected, item_of
+from moldau.sql.postgres.dialect.source_types import printed
 from moldau.sql.postgres.dialect.table import Call, Context, python_function, rule
 from moldau.sql.syntax import string_literal
 
@@ -96,7 +97,7 @@ def _encoded(context: Context, value: Value) -> str:
         return f"to_json({value})::VARCHAR"
     if value.type.is_padded:  # PostgreSQL's number of trailing zeros is unknown, so none are written
         return rf"regexp_replace({value}::VARCHAR, '\.0*$|(\.\d*[1-9])0+$', '\1')"
-    text = context.cast(value, TEXT).sql
+    text = context.cast(printed(value), TEXT).sql
     return text if value.type in (JSON, JSONB, BOOL, *INTEGERS) else f"py_json_scalar({text}, '{value.type.name}')"
 
 

@@ -12,6 +12,7 @@ from moldau.sql.postgres.dialect.model import (
     Value,
     string,
 )
+from moldau.sql.postgres.dialect.source_types import printed
 from moldau.sql.postgres.dialect.table import (
     Call,
     Context,
@@ -162,6 +163,6 @@ def py_quote_literal(text: str) -> str:
 
 
 def _output_text(context: Context, value: Value) -> str:
-    """Return SQL for the text that a client would get. It differs from a cast only for booleans."""
-    text = context.cast(value, TEXT).sql
+    """Return SQL for the text that a client would get. It differs from a cast for booleans, char(n) and inet."""
+    text = context.cast(printed(value), TEXT).sql
     return f"left({text}, 1)" if value.type == BOOL else text

@@ -1,0 +1,111 @@
+"""Compares and converts the columns of captured tables by the types that they have in their database.
+
+Enums, `char(n)` and `inet` are held as the text that PostgreSQL prints, and are compared by a key. DuckDB's ENUM is not
+used, because a row can have a label that is newer than the table's declaration. Such a row must stay readable.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from ipaddress import ip_interface
+
+from moldau.client.views.captured_tables import OPAQUE_TYPES, SourceType
+from moldau.sql.postgres.dialect.errors import unsupported
+from moldau.sql.postgres.dialect.model import JSON, JSONB, TEXT, Type, Value
+from moldau.sql.postgres.dialect.table import checked, fill, python_function
+from moldau.sql.syntax import string_literal
+
+_UNKNOWN_LABEL = (
+    "the order of an enum's value is unknown; check its spelling, or send the connector a snapshot signal for the "
+    "table if the label is new"
+)
+_TEXTS = {
+    "bpchar": "rtrim({0}, ' ')",
+    "inet": "({0} || CASE WHEN contains({0}, '/') THEN '' WHEN contains({0}, ':') THEN '/128' ELSE '/32' END)",
+}
+
+
+def with_source_type(column: Value, source: SourceType | None) -> Value:
+    """Return a captured column with its database's type, unless the connector has converted it to another kind."""
+    if source is None:
+        return column
+    kind = column.type.element or column.type
+    if kind == TEXT and (source.labels or source.name in ("bpchar", "inet", *OPAQUE_TYPES)):
+        kind = Type("enum" if source.labels else source.name, TEXT.duckdb, source=source)
+    elif kind.name == source.name == "numeric":
+        kind = replace(kind, is_padded=True)
+    elif kind == JSONB and source.name == "json":
+        kind = JSON
+    return Value(column.sql, kind.array() if column.type.element else kind)
+
+
+def printed(value: Value) -> Value:
+    """Return a value of a source type as the text that clients see. Other values stay as they are."""
+    return replace(value, type=TEXT) if value.type.source else value
+
+
+def cast_to_text(value: Value) -> Value:
+    """Translate the cast of a source type to text, which removes padding and adds a netmask."""
+    return Value(fill(_TEXTS.get(value.type.name, "{0}"), value), TEXT)
+
+
+def reject_opaque(kind: Type) -> None:
+    """Reject a source type whose comparison is not implemented."""
+    if kind.name in OPAQUE_TYPES:
+        advice = "use lower(...::text)" if kind.name == "citext" else "cast it to text"
+        raise unsupported(f"this use of the type {kind.name}", advice)
+
+
+def has_sort_key(kind: Type) -> bool:
+    """Return whether DuckDB's order of a type differs from the source database's."""
+    return (kind.element or kind).source is not None
+
+
+def equality_key(value: Value) -> str:
+    """Return SQL that is equal for the values that are equal in PostgreSQL."""
+    return value.sql if value.type.name in ("enum", "enum[]") else sort_key(value)
+
+
+def sort_key(value: Value) -> str:
+    """Return SQL that sorts as the value does in PostgreSQL."""
+    kind = value.type
+    if any(has_sort_key(field.type) for _, field in value.fields):
+        return f"row({', '.join(sort_key(field) for _, field in value.fields)})"
+    if kind.element and kind.element.source:
+        return f"list_transform({value}, lambda pg_sorted: {sort_key(Value('pg_sorted', kind.element))})"
+    if kind.source is None:
+        return value.sql
+    reject_opaque(kind)
+    if kind.name == "enum":
+        labels = f"[{', '.join(map(string_literal, kind.source.labels))}]"
+        return fill(checked("NOT list_contains({1}, {0})", _UNKNOWN_LABEL, "list_position({1}, {0})"), value, labels)
+    return f"py_inet_key({value})" if kind.name == "inet" else cast_to_text(value).sql
+
+
+def comparison_key(symbol: str, value: Value) -> str:
+    """Return SQL for an operand of a comparison operator."""
+    return equality_key(value) if symbol in ("=", "<>") else sort_key(value)
+
+
+def sorted_list(items: str, element: Type, direction: str, nulls: str = "LAST") -> str:
+    """Return SQL that sorts a list in PostgreSQL's order of its elements."""
+    order = f"'{direction}', 'NULLS {nulls}'"
+    if element.source is None:
+        return f"list_sort({items}, {order})"
+    keys = sort_key(Value("pg_list", element.array()))
+    return f"list_transform([{items}], lambda pg_list: list_select(pg_list, list_grade_up({keys}, {order})))[1]"
+
+
+@python_function("VARCHAR", result="VARCHAR")
+def py_inet_key(text: str) -> str:
+    """Return a text that sorts by an address's version, network, netmask and host."""
+    address = ip_interface(text)
+    network = address.network
+    return f"{address.version}{int(network.network_address):032x}{network.prefixlen:03}{int(address):032x}"
+
+
+@python_function("VARCHAR", result="VARCHAR")
+def py_inet(text: str) -> str:
+    """Return an address without a netmask that covers all its bits, as PostgreSQL prints it."""
+    address = ip_interface(text)
+    return str(address).removesuffix(f"/{address.max_prefixlen}")

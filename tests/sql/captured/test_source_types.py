@@ -1,0 +1,86 @@
+"""In the postgres dialect, a query of a captured table gives its database's result, or an error with advice."""
+
+import psycopg
+import pytest
+
+from tests.sql.captured.shop import SNAPSHOT
+from tests.support.postgres_port import postgres_port
+
+pytestmark = pytest.mark.external
+
+TABLE = """
+CREATE TYPE st AS ENUM ('new', 'paid', 'it''s, {0}', 'cancelled');
+CREATE TABLE t (id int PRIMARY KEY, s st, past st[], code char(4), ip inet, cost numeric, doc json, span int4range);
+INSERT INTO t VALUES (1, 'paid', '{paid,new}', 'C1', '10.0.0.10', 1.5, '{"z":1,  "a":2}', '[10,11)'),
+    (2, 'cancelled', '{cancelled}', 'C10', '10.0.0.9', 2, '[]', '[9,11)'),
+    (3, 'new', '{}', 'C1', '::1', 3, '1', NULL), (4, 'it''s, {0}', NULL, '', '10.0.0.200/8', 4, '1', NULL);
+INSERT INTO t (id, s) VALUES (5, NULL), (6, 'new')
+"""
+COMPARISONS = [
+    "SELECT id FROM shop.t ORDER BY {c} DESC, id",
+    "SELECT concat({c}), count(*) FROM shop.t GROUP BY {c} ORDER BY {c}",
+    "SELECT {c} = {v}, {c} >= {v}, {c} IN ({v}, {v}), {c} IS DISTINCT FROM {v} FROM shop.t ORDER BY id",
+    "SELECT {c}::text, {c} || '-', to_json({c}), concat(greatest({c}, {v}), nullif({c}, {v})) FROM shop.t ORDER BY id",
+    "SELECT rank() OVER (ORDER BY {c}), {c} > ANY (SELECT {c} FROM shop.t) FROM shop.t ORDER BY id",
+    "SELECT concat(min({c}), max({c}), percentile_disc(0.5) WITHIN GROUP (ORDER BY {c})) FROM shop.t",
+    "SELECT array_agg(DISTINCT {c})::text, json_agg(DISTINCT {c} ORDER BY {c} DESC) FROM shop.t",
+    "SELECT count(*) FROM shop.t a JOIN shop.t b USING ({c})",
+]
+SAME = [
+    "SELECT s, code, count(*) FROM shop.t GROUP BY 1, 2 ORDER BY 1, 2",
+    "SELECT DISTINCT s FROM shop.t ORDER BY s",
+    "SELECT DISTINCT ON (s) s, id FROM shop.t ORDER BY s, id DESC",
+    "SELECT s FROM shop.t UNION SELECT 'new' ORDER BY 1",
+    "SELECT unnest(past) FROM shop.t ORDER BY 1",
+    "SELECT max(s), code FROM shop.t GROUP BY code ORDER BY 1, 2",
+    "SELECT s, count(*) FROM shop.t GROUP BY ROLLUP (s) ORDER BY s, 2",
+    "WITH w AS (SELECT * FROM shop.t) SELECT s = ANY(past), past @> '{new}' FROM w ORDER BY past, (s, id)",
+    """SELECT s < 'paid'::st, s = CAST('new' AS "public"."st"), s = ANY('{new}'::st[]) FROM shop.t ORDER BY id""",
+    "SELECT length(code), octet_length(code), code LIKE '%1', coalesce(code, '-'), lower(code) FROM shop.t ORDER BY id",
+    "SELECT string_agg(DISTINCT code, ','), count(DISTINCT s) FROM shop.t",
+    "SELECT cost, round(cost, 2)::text, doc::text, span::text FROM shop.t ORDER BY id",
+]
+REJECTED = {
+    "SELECT 'at ' || cost FROM shop.t": "fix them with round",
+    "SELECT id FROM shop.t ORDER BY span": "int4range .* cast it to text",
+    "SELECT lower(span) FROM shop.t": "int4range .* cast it to text",
+}
+
+
+@pytest.fixture(scope="module")
+def port(cluster):
+    with postgres_port(cluster.bootstrap) as url, psycopg.connect(url, autocommit=True) as connection:
+        connection.execute("SET moldau.dialect = postgres")
+        yield connection
+
+
+def rows(shop, port, query, parameters=None):
+    return port.execute(query.replace("shop", shop.prefix), parameters).fetchall()
+
+
+def assert_same(shop, port, queries):
+    for query in queries:
+        assert rows(shop, port, query) == shop.run(query.replace("shop", "public")), query
+
+
+def test_columns_compare_and_print_by_their_source_types(shop, port):
+    shop.capture(TABLE)
+    for column, value in {"s": "'paid'", "code": "'C1 '", "ip": "'10.0.0.9/32'"}.items():
+        assert_same(shop, port, [query.format(c=column, v=value) for query in COMPARISONS])
+    assert_same(shop, port, SAME)
+    with_parameters = "SELECT id FROM shop.t WHERE s > %s AND code = %s AND s = ANY(%s)"
+    assert rows(shop, port, with_parameters, ["paid", "C10", ["cancelled"]]) == [(2,)]
+    for query, advice in REJECTED.items():
+        with pytest.raises(psycopg.NotSupportedError, match=advice):
+            rows(shop, port, query)
+
+
+def test_a_new_label_has_an_order_after_a_snapshot(shop, port):
+    shop.capture(TABLE)
+    shop.run("ALTER TYPE st ADD VALUE 'sent' AFTER 'new'")
+    assert_same(shop, port, ["SELECT count(*) FROM shop.t WHERE s <> 'sent'"])
+    query = "SELECT count(*) FROM shop.t WHERE s > 'sent'"
+    with pytest.raises(psycopg.Error, match="snapshot signal"):
+        rows(shop, port, query)
+    shop.capture(SNAPSHOT)
+    assert_same(shop, port, [query])
