@@ -84,3 +84,22 @@ def test_a_new_label_has_an_order_after_a_snapshot(shop, port):
         rows(shop, port, query)
     shop.capture(SNAPSHOT)
     assert_same(shop, port, [query])
+
+
+def test_grouping_by_the_key_allows_the_other_columns_of_its_table(shop, port):
+    shop.capture(TABLE, "ALTER TABLE t ADD prefs jsonb DEFAULT '[1]'")
+    joined = "FROM shop.t a LEFT JOIN shop.t b ON b.id < a.id"
+    queries = [
+        f"SELECT a.id, a.prefs, sum(b.cost) {joined} GROUP BY 1 HAVING a.cost > 1 ORDER BY a.s",
+        f"SELECT b.code, count(*) {joined} GROUP BY b.id, b.prefs ORDER BY b.id",
+        f"SELECT s, n FROM (SELECT a.*, count(b.id) AS n {joined} GROUP BY a.id) counts ORDER BY id",
+    ]
+    assert_same(shop, port, queries)
+    with pytest.raises(psycopg.Error, match="GROUP BY clause"):
+        rows(shop, port, f"SELECT b.code {joined} GROUP BY a.id")
+
+
+def test_a_column_that_the_connector_masks_is_plain_text_and_no_key(shop, port):
+    shop.config["column.mask.with.3.chars"] = "public.t.ip"
+    shop.capture("CREATE TABLE t (ip inet PRIMARY KEY, n int); INSERT INTO t VALUES ('::1', 1), ('::2', 2)")
+    assert rows(shop, port, "SELECT ip, sum(n) FROM shop.t GROUP BY ip ORDER BY ip") == [("***", 3)]

@@ -39,6 +39,7 @@ class Source:
         stub: A query without tables that has the same columns, for asking DuckDB about types.
         is_scalar: Whether it is a function whose name means its only column.
         is_optional: Whether an outer join may replace its row with NULL.
+        key: The columns that identify a row, if they are known.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Source:
     stub: str
     is_scalar: bool = False
     is_optional: bool = False
+    key: frozenset[Value] = frozenset()
 
 
 @dataclass

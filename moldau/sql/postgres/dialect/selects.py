@@ -114,7 +114,7 @@ def _distinct(node: exp.Select, scope: Scope) -> str:
     if not distinct:
         return ""
     if keys := distinct.args.get("on"):
-        return f"DISTINCT ON ({', '.join(_key(key, scope.aliases, scope)[0] for key in keys.expressions)}) "
+        return f"DISTINCT ON ({', '.join(_sort_key(key, scope.aliases, scope) for key in keys.expressions)}) "
     for column in scope.aliases:
         comparable(column.value)
     return "DISTINCT "
@@ -124,17 +124,36 @@ def _group(node: exp.Expr, scope: Scope) -> str:
     require_only(node, "expressions", "all")
     if node.args.get("all") is False:
         raise unsupported("GROUP BY DISTINCT", "list each grouping set once")
-    return f" GROUP BY {', '.join(_group_key(key, scope) for key in node.expressions) or 'ALL'}"
+    grouped = {_group_item(key, scope)[1] for key in node.expressions if key.key not in _GROUPINGS}
+    dependent = _dependent_columns(node, grouped, scope)
+    keys = [_group_key(key, dependent, scope) for key in node.expressions]
+    keys += [value.sql for value in dependent if value not in grouped]
+    return f" GROUP BY {', '.join(keys) or 'ALL'}"
 
 
-def _group_key(node: exp.Expr, scope: Scope) -> str:
-    """Translate an item of GROUP BY. A name means an input column if there is one, and else a result column."""
+def _dependent_columns(group: exp.Expr, grouped: set[Value], scope: Scope) -> list[Value]:
+    """Return the columns that the query may use from tables whose whole key is grouped. DuckDB needs them listed."""
+    columns = [column for source in scope.sources if source.key and source.key <= grouped for column in source.columns]
+    named = {column.name.lower() for column in (group.parent or group).find_all(exp.Column)}
+    selected = select_list(scope.aliases)
+    return [value for name, value in columns if name.lower() in named or value.sql in selected]
+
+
+def _group_key(node: exp.Expr, dependent: list[Value], scope: Scope) -> str:
+    """Translate an item of GROUP BY. A dependent column has one value in each group, so it may have any type."""
     if node.key in _GROUPINGS:
-        return f"{_GROUPINGS[node.key]} ({', '.join(_group_key(key, scope) for key in node.expressions)})"
+        return f"{_GROUPINGS[node.key]} ({', '.join(_group_key(key, dependent, scope) for key in node.expressions)})"
+    sql, value = _group_item(node, scope)
+    if value not in dependent:
+        comparable(value)
+    return sql
+
+
+def _group_item(node: exp.Expr, scope: Scope) -> tuple[str, Value]:
+    """Return what `_key` does, but let a name mean an input column if there is one."""
     bare = node.unnest()
-    if isinstance(bare, exp.Column) and find_column(scope.columns, name_of(bare.this)):
-        return comparable(translate(node, scope)).sql
-    return _key(node, scope.aliases, scope)[0]
+    is_input = isinstance(bare, exp.Column) and not bare.table and find_column(scope.columns, name_of(bare.this))
+    return _key(node, [] if is_input else scope.aliases, scope)
 
 
 def _key(node: exp.Expr, columns: list[Column], scope: Scope) -> tuple[str, Value]:
@@ -144,7 +163,7 @@ def _key(node: exp.Expr, columns: list[Column], scope: Scope) -> tuple[str, Valu
         position = int(bare.name)
         if not 1 <= position <= len(columns):
             raise mismatch(f"the position {position} is not in the select list")
-        return str(position), comparable(columns[position - 1].value)
+        return str(position), columns[position - 1].value
     if isinstance(bare, exp.Column) and not bare.table:
         name = name_of(bare.this)
         if name == "all" and not bare.this.args.get("quoted"):
@@ -152,15 +171,15 @@ def _key(node: exp.Expr, columns: list[Column], scope: Scope) -> tuple[str, Valu
                 raise unsupported("ORDER BY ALL with a type such as an enum", "list the columns")
             return "ALL", NULL
         if (column := find_column(columns, name)) and (column.name == name or not scope.column(name)):
-            return str(columns.index(column) + 1), comparable(column.value)
-    value = comparable(translate(node, scope))
+            return str(columns.index(column) + 1), column.value
+    value = translate(node, scope)
     return value.sql, value
 
 
 def _sort_key(node: exp.Expr, columns: list[Column], scope: Scope) -> str:
     """Translate an item of ORDER BY."""
     sql, value = _key(node, columns, scope)
-    return sql if sort_key(value) == value.sql else sort_key(repeatable(value))
+    return sql if sort_key(comparable(value)) == value.sql else sort_key(repeatable(value))
 
 
 def _order(node: exp.Expr, columns: list[Column], scope: Scope) -> str:

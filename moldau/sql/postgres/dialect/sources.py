@@ -165,7 +165,8 @@ def _bound_table(
     columns = [Column(column, adopted(f"{alias}.{quoted(column)}", kind)) for column, kind in types]
     source_types = dict(origin.types)
     columns = [Column(column, with_source_type(value, source_types.get(column))) for column, value in columns]
-    _add(Source(name, alias, renamed(columns, node), stub_of(columns)), scope)
+    key = frozenset(value for column, value in columns if column in origin.key)
+    _add(Source(name, alias, renamed(columns, node), stub_of(columns), key=key), scope)
     return f"{sql} AS {alias}"
 
 

@@ -102,3 +102,4 @@ SELECT x FROM (VALUES (interval '1 mon'), ('31 days'), ('29 days 48:01'), ('1 mo
 SELECT count(DISTINCT x) FROM (VALUES (interval '1 day'), ('24 hours')) t (x)
 SELECT '1_0'::float8
 SELECT extract(dow FROM date 'infinity'), greatest(1, NULL), lpad('ž', 3, 'é'), translate('aa', 'aa', 'xy')
+SELECT a.id FROM (VALUES (1)) a(id), (VALUES (2)) b(id) GROUP BY a.id, ROLLUP (b.id)
