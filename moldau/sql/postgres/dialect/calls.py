@@ -13,7 +13,9 @@ from moldau.sql.postgres.dialect.model import (
     FLOAT8,
     INT4,
     INTERVAL,
+    JSONB,
     NAME,
+    TEXT,
     TIME,
     TIMESTAMP,
     TIMESTAMPTZ,
@@ -70,7 +72,9 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
         nodes[:1] = nodes[0].expressions
     name = node.name.lower()
     arguments = _arguments(name, nodes + sorted_nodes, scope)
-    if is_distinct:
+    if is_distinct and name == "count" and [argument.type for argument in arguments] == [JSONB]:
+        arguments = [Value(f"py_jsonb_identity({arguments[0]})", TEXT)]
+    elif is_distinct:
         arguments = list(map(comparable, arguments))
     return Call(name, tuple(arguments), scope.context, is_distinct, order, suffix)
 

@@ -12,7 +12,7 @@ from sqlglot import exp
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.expressions import condition, resolved, translate
-from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, NULL, Value, numeric
+from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, JSONB, NULL, Value, numeric
 from moldau.sql.postgres.dialect.names import UNNAMED, field_of, result_name
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
 from moldau.sql.postgres.dialect.predicates import comparable, repeatable, unified
@@ -113,11 +113,22 @@ def _distinct(node: exp.Select, scope: Scope) -> str:
     distinct = node.args.get("distinct")
     if not distinct:
         return ""
-    if keys := distinct.args.get("on"):
-        return f"DISTINCT ON ({', '.join(_sort_key(key, scope.aliases, scope) for key in keys.expressions)}) "
-    for column in scope.aliases:
-        comparable(column.value)
-    return "DISTINCT "
+    listed = distinct.args.get("on")
+    if listed:
+        keys = [_key(key, scope.aliases, scope) for key in listed.expressions]
+    else:
+        keys = [(str(position), column.value) for position, column in enumerate(scope.aliases, 1)]
+    terms = [_distinct_key(sql, value) for sql, value in keys]
+    has_jsonb = any(value.type == JSONB for _, value in keys)
+    return f"DISTINCT ON ({', '.join(terms)}) " if listed or has_jsonb else "DISTINCT "
+
+
+def _distinct_key(sql: str, value: Value) -> str:
+    """Return the SQL by which DISTINCT compares a key. Equal jsonb values can have different texts."""
+    if value.type == JSONB:
+        return f"py_jsonb_identity({repeatable(value)})"
+    comparable(value)
+    return sql
 
 
 def _group(node: exp.Expr, scope: Scope) -> str:

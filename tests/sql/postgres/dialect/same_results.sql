@@ -103,3 +103,7 @@ SELECT count(DISTINCT x) FROM (VALUES (interval '1 day'), ('24 hours')) t (x)
 SELECT '1_0'::float8
 SELECT extract(dow FROM date 'infinity'), greatest(1, NULL), lpad('ž', 3, 'é'), translate('aa', 'aa', 'xy')
 SELECT a.id FROM (VALUES (1)) a(id), (VALUES (2)) b(id) GROUP BY a.id, ROLLUP (b.id)
+SELECT count(*), count(j) FROM (SELECT DISTINCT n, j FROM (VALUES (1, '{"a":1,"b":10}'::jsonb), (1, '{"b":10.0,"a":1}'), (1, '{"a":"1","b":10}'), (1, '{"a":1,"b":1}'), (2, 'null'), (2, NULL)) t(n, j) ORDER BY n) d
+SELECT count(DISTINCT j), count(DISTINCT j -> 'b') FROM (VALUES (1, '{"a":1,"b":10}'::jsonb), (1, '{"b":10.0,"a":1}'), (1, '{"a":"1","b":10}'), (1, '{"a":1,"b":1}'), (2, 'null'), (2, NULL)) t(n, j)
+SELECT DISTINCT jsonb_array_elements('[1, 2, 1]')
+SELECT DISTINCT jsonb_agg(n % 2) FROM generate_series(1, 4) n GROUP BY n

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from decimal import Decimal
 from typing import Any
@@ -32,6 +33,12 @@ rewritten("jsonb_pretty(jsonb) -> text", "py_jsonb_pretty({0})")
 def _compare(call: Call) -> str:
     left, right = call.arguments
     return f"py_jsonb_compare({left}, {right}) {call.name} 0"
+
+
+@python_function("VARCHAR", result="VARCHAR")
+def py_jsonb_identity(document: str) -> str:
+    """Return a text that is the same for equal documents, whatever their spaces, order of keys and trailing zeros."""
+    return json.dumps(_sort_key(load(document)), default=_plain_number)
 
 
 @python_function("VARCHAR", "VARCHAR", result="INTEGER")
@@ -123,6 +130,11 @@ def py_jsonb_strip_nulls(document: str) -> str:
 def py_jsonb_pretty(document: str) -> str:
     """Return a document's indented text."""
     return dump(load(document), "\n")
+
+
+def _plain_number(number: Decimal) -> str:
+    text = dump(number)
+    return text.rstrip("0").removesuffix(".") if "." in text else text
 
 
 def _sort_key(value: Any) -> tuple[Any, ...]:
