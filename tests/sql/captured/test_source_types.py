@@ -103,3 +103,18 @@ def test_a_column_that_the_connector_masks_is_plain_text_and_no_key(shop, port):
     shop.config["column.mask.with.3.chars"] = "public.t.ip"
     shop.capture("CREATE TABLE t (ip inet PRIMARY KEY, n int); INSERT INTO t VALUES ('::1', 1), ('::2', 2)")
     assert rows(shop, port, "SELECT ip, sum(n) FROM shop.t GROUP BY ip ORDER BY ip") == [("***", 3)]
+
+
+def test_the_search_path_finds_captured_tables(shop, port):
+    shop.capture(TABLE)
+    port.execute(f'SET search_path = "$user", public, {shop.prefix}')
+    queries = [
+        """SELECT 'ž', t.s FROM t JOIN "t" b USING (id) ORDER BY 2""",
+        "WITH t AS (SELECT id + 10 AS id FROM t), u AS (SELECT id FROM t) SELECT max(t.id + u.id) FROM t, u",
+        "SELECT count(*) FROM (TABLE t) whole",
+    ]
+    assert_same(shop, port, queries)
+    assert rows(shop, port, "EXPLAIN SELECT id FROM t")
+    port.execute("RESET search_path")
+    with pytest.raises(psycopg.Error, match="t does not exist"):
+        rows(shop, port, queries[0])

@@ -20,6 +20,7 @@ from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import UNKNOWN, from_duckdb
 from moldau.sql.postgres.dialect.parameters import Parameter, read_parameter
 from moldau.sql.postgres.dialect.parsing import is_duckdb_statement, parse, tokenize
+from moldau.sql.postgres.dialect.search_path import with_schemas
 from moldau.sql.postgres.dialect.table import PYTHON_FUNCTIONS, RULES
 from moldau.sql.postgres.dialect.translator import Translation, translate
 from moldau.sql.result import Result
@@ -92,8 +93,17 @@ class DialectQueries:
     def _tree(self, text: str) -> exp.Expr | None:
         return self._short_tree(text) if len(text) <= _CACHED_CHARACTERS_MAX else self._long_tree(text)
 
+    def _with_schemas(self, text: str) -> str:
+        """Apply the session's search path to a query."""
+        [(path,)] = self._database.duckdb.execute("SELECT getvariable('settings')['search_path']").fetchall()
+        tree = self._tree(text)
+        assert tree is not None
+        prefix = _explain_prefix(text)
+        return prefix + with_schemas(text.removeprefix(prefix), tree, path or "", self._database)
+
     def _run(self, prefix: str, text: str, parameters: dict[int, Parameter], zone: str) -> tuple[Result, Translation]:
         """Run a query's translation after a prefix such as DESCRIBE. Also return the translation that succeeded."""
+        text = self._with_schemas(text)
         translations = []
         is_cached = len(text) + len(str(parameters)) <= _CACHED_CHARACTERS_MAX
 
