@@ -1,5 +1,6 @@
 """Checks logins, sessions and limits of the PostgreSQL port, with a backend that runs no SQL."""
 
+import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -12,6 +13,7 @@ from psycopg.pq import TransactionStatus
 from moldau.client.errors import LoginFailed
 from moldau.sql.errors import QueryCancelled, QueryError
 from moldau.sql.postgres.backend import Rows, SessionRequests
+from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.messages import message
 from moldau.sql.postgres.protocol.statements import split_statements
 from tests.support.postgres_messages import STARTUP, SYNC, bind, exchange, execute, parse, raw_client, responses, send
@@ -398,6 +400,19 @@ def test_the_usual_statements_stop_a_query_without_a_query_process(url, backend,
         with pytest.raises(psycopg.OperationalError, match="wrong password"):
             own.execute(cancel)
     assert len(backend.jobs) == 1
+
+
+def test_a_message_that_arrives_right_after_the_end_of_its_session_is_ignored(monkeypatch):
+    def receive_after_end(_size):
+        channel.end("terminated")
+        return b"Q"
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
+        channel = Channel(listener.accept()[0], timeout_s=30)
+        monkeypatch.setattr(channel, "receive", receive_after_end)
+        with pytest.raises(ConnectionError, match="terminated"):
+            channel.receive_kind()
+        channel.close(b"")
 
 
 def test_a_query_sees_and_ends_only_the_sessions_of_its_user(url, backend, client):

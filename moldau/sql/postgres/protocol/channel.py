@@ -63,9 +63,15 @@ class Channel:
         # Wait outside OpenSSL. Once it has read the end of the stream that `end` causes, it cannot send the reason.
         if isinstance(self._stream, ssl.SSLSocket) and not self._stream.pending():
             self._arrivals.poll()
+        self._check_not_ended()
+        kind = self.receive(1)
+        # Linux still delivers a message that arrives after `end` and before this thread wakes up.
+        self._check_not_ended()
+        return kind
+
+    def _check_not_ended(self) -> None:
         if self.end_reason:
             raise ConnectionError(self.end_reason)
-        return self.receive(1)
 
     def receive(self, size: int) -> bytes:
         """Wait for exactly `size` bytes."""
