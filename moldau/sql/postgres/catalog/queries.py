@@ -185,6 +185,7 @@ class PostgresQueries:
             settings = {**settings, "integer_division": "on", "default_null_order": "postgres"}
         try:
             if settings != self._settings:
+                self._settings = {}  # if a cancel interrupts these steps, the next query must repeat them
                 engine = self._database.duckdb
                 engine.execute("SET TimeZone = ?", [settings.get("timezone", "UTC")])
                 engine.execute("SET integer_division = ?", [settings.get("integer_division") == "on"])
