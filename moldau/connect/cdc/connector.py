@@ -264,6 +264,12 @@ class CaptureSource(SourceConnector):
         True,
         doc="Whether the offsets between transactions are written to `__moldau-cuts.PREFIX.NAME`, for views.",
     )
+    creates_empty_topics = Setting(
+        "moldau.empty.topics.enabled",
+        bool,
+        False,
+        doc="Whether a table without rows gets its topic at once, so that SQL has the table.",
+    )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Parse the capture connector's settings, and report their problems together in one BadSettings."""
@@ -421,6 +427,11 @@ class CaptureSource(SourceConnector):
         """Return the record builder for a table as the database's catalog shows it, or None if there is none."""
         del table
         return None
+
+    def awaits_snapshot(self, table: TableId) -> bool:
+        """Return whether a snapshot of a table is queued or running."""
+        del table
+        return False
 
     def is_signal_table(self, table: TableId) -> bool:
         return "source" in self.signal_channels and str(table) == self.signal_table

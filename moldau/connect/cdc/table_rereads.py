@@ -94,7 +94,7 @@ class TableHistory:
         self._connector = connector
         self.captured: Callable[[], Iterable[TableId]] = tuple
         self.on_altered: Callable[[TableId], None] = lambda _: None
-        self.has_lost_tables = False  # set when a table is dropped or renamed, until the declarations are reviewed
+        self.has_other_tables = False  # set when a table is added or removed, until the declarations are reviewed
         self.source_types: dict[TableId, dict[str, SourceType]] = {}  # the newest ones, for the declarations
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}

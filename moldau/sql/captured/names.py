@@ -33,6 +33,6 @@ def named_tables(run: QueryRun, schema: str, required: str) -> dict[str, TableDe
     if tables and required.lower() not in named:
         raise QueryError(
             f"Catalog Error: Table with name {schema}.{required} does not exist, or you may not see its topic. "
-            "A captured table appears with its first row"
+            "An empty table needs moldau.empty.topics.enabled=true in its connector"
         )
     return named

@@ -27,7 +27,11 @@ def test_migrations_neither_change_nor_stop_a_program(shop):
     query = "SELECT seller, sum(price) AS total FROM t GROUP BY seller"
     with pytest.raises(SchemaUnavailable, match="no capture connector has declared"):
         program(shop, query)
-    shop.capture(TABLE)
+    creation, rows = TABLE.split(";")
+    shop.config["moldau.empty.topics.enabled"] = "true"
+    shop.capture(creation)
+    program(shop, query).run(once=True)
+    shop.capture(rows)
     program(shop, query).run(once=True)
     shop.capture(
         "ALTER TABLE t RENAME seller TO vendor",

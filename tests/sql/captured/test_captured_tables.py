@@ -54,6 +54,7 @@ MIGRATIONS = [
     "ALTER TABLE t RENAME COLUMN id TO code",
     "UPDATE t SET code = 1000 WHERE code = 5",
 ]
+EMPTY_TABLES = {"moldau.empty.topics.enabled": "true"}
 EMPTYING = ["TRUNCATE t", "ALTER TABLE t ADD late int", "INSERT INTO t (code, n) VALUES (1, 1)"]
 
 
@@ -62,6 +63,13 @@ def ports(cluster):
     with postgres_port(cluster.bootstrap) as url, ExitStack() as stack:
         options = (f"-c moldau.dialect={dialect}" for dialect in ("duckdb", "postgres"))
         yield [stack.enter_context(psycopg.connect(url, autocommit=True, options=option)) for option in options]
+
+
+def use_mysql(shop, server) -> None:
+    server.emptied()
+    own = {"name": shop.prefix, "topic.prefix": shop.prefix, "connector.class": "MySqlConnector"}
+    shop.config = settings_for(server) | own
+    shop.run = server.execute
 
 
 def follow(shop, ports, statements) -> None:
@@ -100,14 +108,44 @@ def test_postgresql_table_follows_changes_and_migrations(shop, ports):
 
 
 def test_mysql_table_follows_changes_and_migrations(shop, ports, binlog_mysql):
-    binlog_mysql.emptied()
-    own = {"name": shop.prefix, "topic.prefix": shop.prefix, "connector.class": "MySqlConnector"}
-    shop.config = settings_for(binlog_mysql) | own
-    shop.run = binlog_mysql.execute
+    use_mysql(shop, binlog_mysql)
     shop.run("CREATE TABLE t (id int PRIMARY KEY, item text, n int, price decimal(9, 2), made datetime(6), day date)")
     for number in range(1, 9):
         shop.run(f"INSERT INTO t VALUES ({number}, 'é', 1, 19.9, '2024-03-04 05:06:07.123456', '2024-02-29')")
     follow(shop, ports, ["SELECT 1", *MIGRATIONS, "ALTER TABLE t MODIFY n varchar(9)", *EMPTYING])
+
+
+@pytest.mark.parametrize("is_mysql", [False, True])
+def test_a_table_that_never_had_a_row_exists(shop, ports, request, is_mysql):
+    if is_mysql:
+        use_mysql(shop, request.getfixturevalue("binlog_mysql"))
+    shop.config |= EMPTY_TABLES
+    shop.capture("CREATE TABLE old (id int PRIMARY KEY)")
+    assert shop.declared() == ["old"]
+    statements = [
+        "CREATE TABLE t (id int PRIMARY KEY, item text, unused int)",
+        "ALTER TABLE t ADD n int",
+        "ALTER TABLE t RENAME COLUMN item TO title",
+        "ALTER TABLE t DROP unused",
+        "INSERT INTO t VALUES (1, 'tea', 2)",
+    ]
+    follow(shop, ports, statements)
+
+
+def test_an_empty_table_gets_a_topic_only_on_request(shop, cluster, caplog):
+    admin = Admin(cluster)
+    shop.capture("CREATE TABLE t (id int PRIMARY KEY)")
+    assert not admin.has_topic(shop.topic)
+    shop.config |= EMPTY_TABLES | {
+        "topic.creation.default.partitions": "3",
+        "topic.creation.groups": "rejected",
+        "topic.creation.rejected.include": ".*u",
+        "topic.creation.rejected.replication.factor": "9",
+    }
+    shop.capture("CREATE TABLE u (id int PRIMARY KEY)")
+    assert admin.partition_counts([shop.topic]) == {shop.topic: 3}
+    assert shop.declared() == ["t"]
+    assert "cannot create the topics of empty tables" in caplog.text
 
 
 def test_the_port_has_the_types_and_values_of_postgresql(shop, database, ports):
@@ -182,7 +220,9 @@ def test_a_repeated_query_reads_only_new_records(shop):
     assert result.records_read < 20
 
 
-def test_a_table_is_not_declared_before_its_first_snapshot_has_ended(shop, monkeypatch):
+@pytest.mark.parametrize("is_added_later", [False, True])
+def test_a_table_is_not_declared_before_its_first_snapshot_has_ended(shop, cluster, monkeypatch, is_added_later):
+    statements = TABLE, "INSERT INTO t SELECT generate_series(3, 50)"
     counts = []
 
     def count_and_declare(*arguments):
@@ -190,8 +230,15 @@ def test_a_table_is_not_declared_before_its_first_snapshot_has_ended(shop, monke
         set_config_of_topics(*arguments)
 
     monkeypatch.setattr(table_declarations, "set_config_of_topics", count_and_declare)
-    shop.config |= {"max.batch.size": "10", "transaction.boundary": "poll"}
-    shop.capture(TABLE, "INSERT INTO t SELECT generate_series(3, 50)")
+    shop.config |= {"max.batch.size": "10", "incremental.snapshot.chunk.size": "10", "transaction.boundary": "poll"}
+    if is_added_later:
+        shop.config["table.exclude.list"] = "public.t"
+        shop.capture(*statements)
+        del shop.config["table.exclude.list"]
+        shop.capture()
+    else:
+        Admin(cluster).create_topic(shop.topic, 1, 1, {})  # as `moldau up` does for a program's input
+        shop.capture(*statements)
     assert counts == [(50,)]
 
 

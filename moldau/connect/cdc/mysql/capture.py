@@ -250,6 +250,12 @@ class Capture:
         described = self._catalog.describe(table)
         return None if described is None else CapturedTable(self._settings, described, is_read=True).events
 
+    def awaits_snapshot(self, table: TableId) -> bool:
+        """Return whether a snapshot of a table is queued or running."""
+        snapshot = self._snapshot
+        is_pending = snapshot is not None and self._settings.snapshots(table) and table not in snapshot.progress.done
+        return is_pending or self._incremental.is_queued(table)
+
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch, or None if there is none within `wait_s`.
 

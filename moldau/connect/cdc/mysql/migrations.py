@@ -287,7 +287,7 @@ class Migrations:
             exists = not (effect.is_conditional and self.known.lists_all) if known is None else not known.is_gone
             if exists:
                 self.known.put(table, replace(known or _UNKNOWN, is_gone=True))
-                self._settings.history.has_lost_tables = True
+                self._settings.history.has_other_tables = True
                 gone[table] = why
 
     def _move(self, effect: ddl.Moved, causes: dict[TableId, str], gone: dict[TableId, str]) -> None:
@@ -320,6 +320,7 @@ class Migrations:
         table, known = effect.table, self.known.get(effect.table)
         if effect.is_conditional and known is not None and not known.is_gone:
             return False
+        self._settings.history.has_other_tables = True
         had_rows = self.known.may_have_existed(table) or (effect.replaces and not self.known.lists_all)
         if known is not None and not known.is_gone and not effect.replaces:
             # The known definition describes this very table, because the catalog was read after this CREATE had run. So

@@ -42,6 +42,10 @@ class MySqlSource(BinlogSettings):
         assert self._capture is not None
         return self._capture.describe_table(table)
 
+    def awaits_snapshot(self, table: TableId) -> bool:
+        assert self._capture is not None
+        return self._capture.awaits_snapshot(table)
+
     def interrupt(self) -> None:
         if self._capture is not None:
             self._capture.interrupt()

@@ -171,6 +171,7 @@ class Capture:
         # rows. A renamed table still needs a snapshot.
         is_streamed = self._publication.has_all_tables and not has_new_lists
         for table in added:
+            settings.history.has_other_tables = True
             if is_streamed and not may_be_renamed(self._connection, table):
                 continue
             self._watch.cover([table])
@@ -207,6 +208,11 @@ class Capture:
         generated = self._watch.generated(table)
         stored = read_table(self._connection, table, self._settings.publication, with_generated=generated)
         return None if stored is None else CapturedTable(self._context, stored.relation, stored.facts).events
+
+    def awaits_snapshot(self, table: TableId) -> bool:
+        """Return whether a snapshot of a table is queued or running."""
+        is_pending = any(pending.table == table for pending in self._pending)
+        return is_pending or self._decoder.incremental.is_queued(table)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch, or None if there is nothing new within `wait_s`.

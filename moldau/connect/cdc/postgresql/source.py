@@ -47,6 +47,10 @@ class PostgresSource(PostgresSettings):
         assert self._capture is not None
         return self._capture.describe_table(table)
 
+    def awaits_snapshot(self, table: TableId) -> bool:
+        assert self._capture is not None
+        return self._capture.awaits_snapshot(table)
+
     def interrupt(self) -> None:
         if self._capture is not None:
             self._capture.connections.cancel()

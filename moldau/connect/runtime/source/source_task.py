@@ -164,7 +164,9 @@ class SourceTask:
                     self._open_cuts(source, positions)
                 if isinstance(source, CaptureSource):
                     writer = self._connection.with_settings(self._config.client)
-                    self._declarations = TableDeclarations(source, self._config, self._destinations, writer)
+                    self._declarations = TableDeclarations(
+                        source, self._config, self._destinations, writer, self._new_topics
+                    )
                     self._declare_tables()
                 self._task.working()
                 with unwrap_fatal_errors():

@@ -8,7 +8,7 @@ left to the broker.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -38,6 +38,9 @@ class _Group(NamedTuple):
         return not is_excluded and any(pattern.fullmatch(topic) for pattern in self.include)
 
 
+_BROKER_DEFAULTS = _Group(include=[], exclude=[], partitions=-1, replicas=-1, configs={})
+
+
 class TopicCreation:
     """Creates each topic before the first record for it. Existing topics are not changed."""
 
@@ -56,10 +59,17 @@ class TopicCreation:
             return
         for topic in set(topics) - self._known:
             if not self._cluster.has_topic(topic):
-                self._create(topic, next(group for group in self._groups if group.matches(topic)))
+                self._create(topic)
             self._known.add(topic)
 
-    def _create(self, topic: str, group: _Group) -> None:
+    def create_empty(self, topics: Sequence[str]) -> None:
+        """Create topics that have no record yet, even without `topic.creation.*`. Raise KafkaException on failure."""
+        for topic in topics:
+            self._create(topic)
+        self._cluster.new_topics(topics)
+
+    def _create(self, topic: str) -> None:
+        group = next((group for group in self._groups if group.matches(topic)), _BROKER_DEFAULTS)
         with suppress_codes(KafkaException, ErrorCode.TOPIC_ALREADY_EXISTS):
             self._cluster.create_topic(topic, group.partitions, group.replicas, group.configs)
 

@@ -259,7 +259,8 @@ class DeclaredTable:
             raise type(problem)(f"{problem}. For a captured table, add changes = 'debezium'", self._statement.start)
         captured = find(topic, version)
         if captured is None:
-            reason = f"no capture connector has declared the columns of {topic} yet"
+            hint = "an empty table needs moldau.empty.topics.enabled=true"
+            reason = f"no capture connector has declared the columns of {topic} yet ({hint})"
             raise SchemaUnavailable(f"{reason}, and {problem}", self._statement.start)
         if not version and captured.table.format in REGISTRY_FORMATS:
             raise problem

@@ -68,7 +68,7 @@ class UncapturedTables:
         else:
             event = f"is no longer in publication {settings.publication} under this name"
         settings.counts["lost_tables"] += 1
-        settings.history.has_lost_tables = True
+        settings.history.has_other_tables = True
         logger.warning(
             "%s: the captured table %s %s. The old rows stay in its topic and in sinks; delete them if they are not "
             "needed. If a table with this name is captured later, the connector reads all its rows",
