@@ -18,7 +18,7 @@ from bench.sides import Side
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.quotas import alter_quotas
 from moldau.client.config import Connection
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl_text import parse
 
 CONNECTIONS = 10

@@ -18,6 +18,7 @@ from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage, run_program
 from moldau.client.admin import acls, tenants, users
 from moldau.client.config import Connection
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.incremental_alter_configs import (
@@ -29,8 +30,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from moldau.core.server.metrics.counters import error_fields
+from moldau.core.server.dispatch.counters import error_fields
 from moldau.security.acl_text import parse
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.settings import ADMINS, ID, TENANT_RESOURCE

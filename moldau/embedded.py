@@ -27,10 +27,10 @@ from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.file_descriptors import raise_low_open_files_limit
 from moldau.core.base.files import Files, OsFiles
+from moldau.core.config.node_config import options, parse_node_config
+from moldau.core.config.sources import RawSetting, load
 from moldau.core.server.broker import BrokerServer
-from moldau.core.server.config.node_config import options, parse_node_config
-from moldau.core.server.config.sources import RawSetting, load
-from moldau.core.server.node.environment import NodeEnvironment
+from moldau.core.server.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.embedded")
 

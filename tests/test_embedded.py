@@ -20,7 +20,7 @@ import moldau
 from moldau import Broker, ConfigError, StorageError
 from moldau.core.base.files import Buffer, OsFiles
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.server.node.environment import wait_for_pending
+from moldau.core.server.environment import wait_for_pending
 from moldau.embedded import UnsyncedFiles
 from tests.support.threads import OwnThreads
 

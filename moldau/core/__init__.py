@@ -1,1 +1,1 @@
-"""The broker: protocol, log, replication, quorum, metadata, coordinators and server. It imports no higher layer."""
+"""The broker: protocol, log, metadata, replication, coordinators, services and server."""

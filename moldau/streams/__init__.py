@@ -22,6 +22,7 @@ from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable,
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 
 if TYPE_CHECKING:
+    from moldau.streams.app import App
     from moldau.streams.dsl.aggregates import (
         Accumulator,
         Aggregate,
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
         sum,
         top,
     )
-    from moldau.streams.dsl.app import App
     from moldau.streams.dsl.over.frames import Frame
     from moldau.streams.dsl.over.functions import (
         SortKey,
@@ -130,17 +130,17 @@ __all__ = [
 
 # Imported on first use, because SQL over stored records needs only the decoders of this package.
 _DSL_MODULES = (
-    "aggregates",
+    "dsl.aggregates",
     "app",
-    "over.frames",
-    "over.functions",
-    "processors",
-    "stateless",
-    "stream",
-    "table_lookups",
-    "values.column_functions",
-    "values.expressions",
-    "windows",
+    "dsl.over.frames",
+    "dsl.over.functions",
+    "dsl.processors",
+    "dsl.stateless",
+    "dsl.stream",
+    "dsl.table_lookups",
+    "dsl.values.column_functions",
+    "dsl.values.expressions",
+    "dsl.windows",
 )
 
 
@@ -155,6 +155,6 @@ def __getattr__(name: str) -> Any:
 
         return TestDriver
     for module in _DSL_MODULES if name in __all__ else ():
-        if name in (members := vars(import_module(f"{__name__}.dsl.{module}"))):
+        if name in (members := vars(import_module(f"{__name__}.{module}"))):
             return globals().setdefault(name, members[name])
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -22,13 +22,13 @@ from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import memory_cache
 from moldau.serialization.structs.registry import StructRegistry
+from moldau.streams.app import App
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
-from moldau.streams.dsl.app import App
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.editing.decision import OnEdit
@@ -38,11 +38,11 @@ from moldau.streams.editing.memory_storage import MemoryStorage, record_columns
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.frontiers import Frontiers
-from moldau.streams.engine.stream_time import ClockMode, EngineClock
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, ValueEncoder
-from moldau.streams.engine.user_loop import UserLoop
+from moldau.streams.execution.error_handling import Headers, OffsetCallback
+from moldau.streams.execution.stream_time import ClockMode, EngineClock
+from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot

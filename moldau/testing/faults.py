@@ -25,7 +25,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
-from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
+from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
 from moldau.embedded import Broker
 from moldau.testing.full_disk import FullDisk
 from moldau.testing.moved_clock import MovedClock

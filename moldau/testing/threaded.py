@@ -16,7 +16,7 @@ from moldau.core.base.errors import KafkaError, Refusal, StorageError
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
 from moldau.core.metadata.topics.topic_records import TopicToDelete
-from moldau.core.server.node.environment import wait_for_pending
+from moldau.core.server.environment import wait_for_pending
 from moldau.core.server.process.runner import loop_factory
 from moldau.embedded import Broker, Value
 from moldau.testing.faults import Faults

@@ -10,8 +10,8 @@ from moldau.client.declarative.documents import documents
 from moldau.client.reassignment.reassignments import decode_plan
 from moldau.core.base.documents import DEPTH_MAX, load_toml
 from moldau.core.base.errors import ConfigError
+from moldau.core.config.sources import read_file
 from moldau.core.log.remote.manifest import Manifest, encode
-from moldau.core.server.config.sources import read_file
 from moldau.serialization import masking
 
 DEEP = "[" * 100_000 + "]" * 100_000

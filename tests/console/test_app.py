@@ -11,8 +11,8 @@ import pytest
 from moldau.client.config import Connection
 from moldau.console.site import ConsoleOptions
 from moldau.core.base.errors import KafkaError
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from moldau.core.server.config.oauth_config import JWKS_URL_KEY
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.oauth_config import JWKS_URL_KEY
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 from tests.support.console.asgi_client import Web

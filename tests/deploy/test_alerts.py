@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
-from moldau.cli.platform import health_export
+from moldau.cli.services import health_export
 from moldau.core.server.metrics.definitions import ALL
 from tests.support import requirements
 from tests.support.deploy.deploy_files import DEPLOY

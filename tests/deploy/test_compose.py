@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from moldau.cli.broker import container
-from moldau.core.server.config.node_config import options
-from moldau.core.server.config.sources import load
+from moldau.core.config.node_config import options
+from moldau.core.config.sources import load
 from tests.support.deploy.compose import PASSWORD, Project, resolve
 from tests.support.deploy.containers import PATIENCE_S, Mount, Network, Spec
 from tests.support.deploy.deploy_files import DEPLOY, last_stage

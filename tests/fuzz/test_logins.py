@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from moldau.core.config.oauth_config import JWKS_URL_KEY
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
-from moldau.core.server.config.oauth_config import JWKS_URL_KEY
 from tests.conftest import Result
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.fuzzing.connection_flood import Barrage

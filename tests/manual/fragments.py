@@ -20,7 +20,7 @@ def check_fragment(language, source):
     elif language == "python":
         compile(source, "sample", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
     elif language == "toml":
-        from moldau.cli.platform.platform_file import _connector
+        from moldau.cli.common.platform_file import _connector
 
         for name, table in tomllib.loads(source).get("connectors", {}).items():
             _check_connector(_connector(name, table))

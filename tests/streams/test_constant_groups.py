@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, count, session, tumbling
-from moldau.streams.engine.error_handling import DroppedRecords
+from moldau.streams.execution.error_handling import DroppedRecords
 
 
 class Click(msgspec.Struct):

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, count, hopping, sum, tumbling
-from moldau.streams.engine import work_budget
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.execution import work_budget
 from moldau.streams.testing import TestDriver
 
 START = 1_700_000_000_000

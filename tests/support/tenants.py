@@ -19,7 +19,7 @@ from unittest import mock
 from moldau.client.admin import tenants, users
 from moldau.client.config import Connection
 from moldau.core.base.clock import Clock
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.sasl.scram import ITERATIONS_MIN
 from moldau.security.tenants.settings import ADMINS
 from tests.support.brokers.cluster import Cluster

@@ -15,8 +15,8 @@ from moldau.cli.common.option_kinds import choice_option, pairs_option
 from moldau.cli.common.options import option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.config.sasl_config import is_secret
-from moldau.core.server.config.sources import LoadedSettings, RawSetting, kafka_variables, load, read_file
+from moldau.core.config.sasl_config import is_secret
+from moldau.core.config.sources import LoadedSettings, RawSetting, kafka_variables, load, read_file
 
 COLUMNS = ("key", "value", "source")
 
@@ -50,7 +50,7 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     Example:
       moldau config show server.properties
     """
-    from moldau.core.server.config.node_config import options
+    from moldau.core.config.node_config import options
 
     settings = load_settings(**sources)
     secrets = {key for key, option in options().items() if option.secret} | set(filter(is_secret, settings.values))
@@ -78,8 +78,8 @@ def validate(**sources: Any) -> int:
     Example:
       moldau config validate server.properties
     """
+    from moldau.core.config.node_config import config_warnings, parse_node_config
     from moldau.core.server.authentication.inter_node_login import inter_node_logins
-    from moldau.core.server.config.node_config import config_warnings, parse_node_config
 
     try:
         settings = load_settings(**sources)
@@ -113,7 +113,7 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
       moldau config migrate server.properties --report
       moldau config migrate --environment > moldau.toml
     """
-    from moldau.core.server.config import migration
+    from moldau.core.config import migration
 
     rows = migration.verdicts(_kafka_settings(file, environment=environment))
     source = " and ".join([*([file] if file else []), *(["variables KAFKA_..."] if environment else [])])
@@ -135,7 +135,7 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
 
 def _kafka_settings(file: str | None, *, environment: bool) -> dict[str, str]:
     """Return the settings in a file, overridden by the KAFKA_... variables if `environment` is set."""
-    from moldau.core.server.config.node_config import options
+    from moldau.core.config.node_config import options
 
     if file is None and not environment:
         raise CliError("nothing to migrate", hint="give a FILE or --environment", code=Exit.USAGE)
@@ -151,7 +151,7 @@ def _kafka_settings(file: str | None, *, environment: bool) -> dict[str, str]:
 @config.command()
 def reference() -> None:
     """Print the settings reference as Markdown."""
-    from moldau.core.server.config.reference_page import page
+    from moldau.core.config.reference_page import page
 
     click.echo(page(), nl=False)
 
@@ -161,7 +161,7 @@ def load_settings(
 ) -> LoadedSettings:
     """Merge all sources of settings as a broker does at startup. Raise ConfigError for an invalid setting."""
     from moldau.cli.common.data_dir import VARIABLE, default_data_dir
-    from moldau.core.server.config.node_config import options
+    from moldau.core.config.node_config import options
 
     environment = {} if no_environment else os.environ
     flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}

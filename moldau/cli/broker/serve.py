@@ -16,7 +16,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.output import message
 from moldau.core.base.log_format import json_line
-from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
+from moldau.core.config.sources import LoadedSettings, RawSetting, load
 
 # The default settings for --dev. Settings from any other source override them.
 DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
@@ -159,7 +159,7 @@ def _inform(settings: LoadedSettings, notice: str) -> None:
 
 def load_settings(**sources: Any) -> LoadedSettings:
     """Merge all sources of broker settings. Raise ConfigError if the result is invalid."""
-    from moldau.core.server.config.node_config import config_warnings, parse_node_config
+    from moldau.core.config.node_config import config_warnings, parse_node_config
 
     settings = _merge_sources(**sources)
     settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
@@ -194,8 +194,8 @@ def _merge_sources(
     `derived` has the settings that --join took from the cluster; all other sources override them. Raise ConfigError for
     an invalid setting.
     """
+    from moldau.core.config.node_config import options
     from moldau.core.server.cluster.join_security import inter_broker_name
-    from moldau.core.server.config.node_config import options
 
     flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
     if listeners:
@@ -217,7 +217,7 @@ def _merge_sources(
 
 
 def _show_settings() -> None:
-    from moldau.core.server.config.node_config import options
+    from moldau.core.config.node_config import options
 
     known = options()
     for key, option in sorted(known.items()):

@@ -30,12 +30,9 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
-from moldau.core.server.cluster import join_security, join_state
-from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
-from moldau.core.server.cluster.join_state import STATE_FILE, JoinState
-from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS
-from moldau.core.server.config.cluster_config import VOTERS, parse_address
-from moldau.core.server.config.shared_settings import (
+from moldau.core.config.broker_config import BROKER, CONTROLLER, WILDCARDS
+from moldau.core.config.cluster_config import VOTERS, parse_address
+from moldau.core.config.shared_settings import (
     agreed,
     broker_listeners,
     compare,
@@ -44,6 +41,9 @@ from moldau.core.server.config.shared_settings import (
     is_set,
     is_shared,
 )
+from moldau.core.server.cluster import join_security, join_state
+from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
+from moldau.core.server.cluster.join_state import STATE_FILE, JoinState
 
 Address = tuple[str, int]
 

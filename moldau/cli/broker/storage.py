@@ -16,6 +16,7 @@ from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.security.user import password_from
 from moldau.core.base.files import OsFiles
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.offline.quorum_recovery.probe import probe_peers
 from moldau.core.offline.quorum_recovery.report import refusal, report
 from moldau.core.offline.quorum_recovery.survivor import StoppedNode, stopped_node
@@ -28,7 +29,6 @@ from moldau.core.offline.storage_tool import (
     format_directories,
     random_id,
 )
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 
 settings_options = option_group(
     data_dir_option,

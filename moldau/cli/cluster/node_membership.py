@@ -15,10 +15,10 @@ from confluent_kafka import KafkaException
 
 from moldau.cli.cluster.drain import drain, replicas_on
 from moldau.cli.cluster.reassign_throttle import RATE
+from moldau.cli.common.addresses import join_address
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
-from moldau.cli.platform.ports import join_address
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import (
     alter_broker_configs,
@@ -48,9 +48,9 @@ from moldau.core.base.options import INT_MAX
 from moldau.core.base.properties import escape_value
 
 if TYPE_CHECKING:
+    from moldau.core.config.shared_settings import NodesByValue
     from moldau.core.server.cluster.join_security import JoinSecurity
     from moldau.core.server.cluster.join_settings import ExistingCluster
-    from moldau.core.server.config.shared_settings import NodesByValue
 
 DEPARTED = "moldau.departed.nodes"
 MAX_ID = "moldau.unregistered.max.id"
@@ -81,9 +81,9 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
+    from moldau.core.config.shared_settings import agreed, differences
     from moldau.core.server.cluster.join_security import AUDIT_DIRECTORY, JoinSecurity
     from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
-    from moldau.core.server.config.shared_settings import agreed, differences
 
     members = nodes(connection)
     cluster = existing_cluster(members)
@@ -160,8 +160,8 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
     a broker's settings cannot be read. Raise ConfigError if the same dynamic value was set on each broker separately,
     because a new node would not inherit it.
     """
-    from moldau.core.server.config.shared_settings import agreed, compare
-    from moldau.core.server.config.tls_config import LISTENER_PREFIX
+    from moldau.core.config.shared_settings import agreed, compare
+    from moldau.core.config.tls_config import LISTENER_PREFIX
 
     sources = {}
     with BrokerPool(connection) as brokers:

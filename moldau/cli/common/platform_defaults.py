@@ -101,7 +101,7 @@ def _cluster_options(file: Path) -> str:
 
     Return "" if the file has no external cluster, or if the values contain variables.
     """
-    from moldau.cli.platform.platform_file import read_document
+    from moldau.cli.common.platform_file import read_document
 
     try:
         document = read_document(file)
@@ -244,7 +244,7 @@ def _warn_of_stopped_broker() -> None:
 
     This is not an error, because a script may really mean to back up the default directory.
     """
-    from moldau.cli.platform.platform_file import parse_platform, read_document
+    from moldau.cli.common.platform_file import parse_platform, read_document
 
     file = find_platform(Path.cwd())
     is_remote = isinstance(file, RunningPlatform) and "broker" not in file.addresses

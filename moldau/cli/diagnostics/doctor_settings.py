@@ -66,7 +66,7 @@ def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection
 
     `static` has the settings by node id. `hiding` lists the nodes that do not reveal their per-listener settings.
     """
-    from moldau.core.server.config.shared_settings import compare, differences
+    from moldau.core.config.shared_settings import compare, differences
 
     different = differences(compare(static, hiding)).values()
     results = [*(CheckResult(CHECK, CheckStatus.WARN, text, HINT) for text in different), *_missing_listeners(static)]
@@ -79,7 +79,7 @@ def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection
 
 def _missing_listeners(static: Mapping[int, Mapping[str, str]]) -> Iterator[CheckResult]:
     """Yield a warning for each listener that some brokers have and other brokers lack."""
-    from moldau.core.server.config.shared_settings import broker_listeners
+    from moldau.core.config.shared_settings import broker_listeners
 
     listeners = {node: broker_listeners(settings) for node, settings in sorted(static.items())}
     for name in sorted({name for names in listeners.values() for name in names}):

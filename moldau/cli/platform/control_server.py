@@ -13,12 +13,13 @@ from pathlib import Path
 
 from moldau.cli.common import platform_socket
 from moldau.cli.common.platform_defaults import LOGIN_PREFIXES
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.common.platform_socket import DESCRIBE, STATUS, TIMEOUT_S, RunningPlatform
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, program_of
+from moldau.cli.common.sql_files import program_id
+from moldau.cli.platform.parts.messages import CheckResult, program_of
 from moldau.cli.platform.state_dir import FEEDS
 from moldau.cli.platform.status_report import status_report
 from moldau.cli.platform.supervisor import PlatformSupervisor
-from moldau.cli.sql.files import program_id
 from moldau.client.config import from_java
 from moldau.client.net.tls_files import inline_pem_files
 

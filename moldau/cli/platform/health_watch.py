@@ -7,11 +7,11 @@ import socket
 import time
 from dataclasses import replace
 
-from moldau.cli.platform.health_export import HealthExporter, pause_s
-from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import FEEDS, STATUS
 from moldau.cli.platform.supervisor import SERVERS, PlatformSupervisor
+from moldau.cli.services.health_export import HealthExporter, pause_s
 from moldau.client.config import split_address
 from moldau.client.pipeline.failed_feeds import write_failed_feeds
 from moldau.client.pipeline.health_file import write_health

@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.util import find_spec
 
-from moldau.cli.platform.parts.messages import FRONT_ENDS, PartKind, PartSpec
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import FRONT_ENDS, PartSpec
 from moldau.core.base.extras import install_command
 
 # The modules that show whether an extra is installed.

@@ -11,7 +11,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from moldau.cli.common.errors import CliError
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, StartRequest
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import CheckResult, StartRequest
 from moldau.cli.platform.parts.supervised_part import SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.core.base.errors import MoldauError

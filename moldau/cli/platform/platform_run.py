@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.readiness import notify_ready, service_manager
 from moldau.cli.platform.control_server import ControlServer
-from moldau.cli.platform.health_export import HealthExporter, pause_s
 from moldau.cli.platform.health_watch import watch_health
 from moldau.cli.platform.log_output import LogOutput
 from moldau.cli.platform.once import run_once
@@ -23,6 +22,7 @@ from moldau.cli.platform.supervisor import OWN_NAME, STAGES, PlatformSupervisor
 from moldau.cli.platform.watch import PlatformWatcher
 from moldau.cli.platform.watchdog import watchdog
 from moldau.cli.platform.wiring import WiredPlatform
+from moldau.cli.services.health_export import HealthExporter, pause_s
 from moldau.client.pipeline.model import PipelineGraph
 from moldau.core.server.process.systemd_notify import STOPPING
 

@@ -9,6 +9,7 @@ import socket
 import tempfile
 from typing import BinaryIO
 
+from moldau.cli.common.addresses import join_address
 from moldau.core.base.unix_sockets import has_abstract_addresses
 
 LOOPBACK = "127.0.0.1"
@@ -135,10 +136,6 @@ def _claim_with_file(host: str, port: int) -> BinaryIO:
         claim.close()
         raise OSError(errno.EADDRINUSE, "it is reserved") from None
     return claim
-
-
-def join_address(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def reachable_host(host: str) -> str:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.common.readiness import STARTING
 from moldau.cli.platform.health_watch import observe
-from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode, Unread, utc_text

@@ -28,11 +28,12 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Protocol
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.missing_extras import extras_hint
-from moldau.cli.platform.parts.messages import FRONT_ENDS, CheckResult, PartKind, PartSpec, program_of
+from moldau.cli.platform.parts.messages import FRONT_ENDS, CheckResult, PartSpec, program_of
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory

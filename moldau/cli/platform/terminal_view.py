@@ -13,8 +13,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.platform.log_output import displayed_lines, is_routine
-from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import OWN_NAME, PlatformSupervisor
 from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode

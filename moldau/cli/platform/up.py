@@ -24,7 +24,7 @@ from moldau.core.base.extras import install_command
 from moldau.worker.command_messages import set_message_format
 
 if TYPE_CHECKING:
-    from moldau.cli.platform.platform_file import PlatformFile
+    from moldau.cli.common.platform_file import PlatformFile
 
 
 @click.command()
@@ -85,7 +85,7 @@ def _read(
     path: Path | None, overrides: Sequence[tuple[str, str]], without: Sequence[str], only: Sequence[str]
 ) -> PlatformFile:
     """Read the platform file, with --set, --without and --only applied."""
-    from moldau.cli.platform.platform_file import other_sections, parse_platform, read_document, without_sections
+    from moldau.cli.common.platform_file import other_sections, parse_platform, read_document, without_sections
 
     name = "the default platform" if path is None else path.name
     document = _default_document() if path is None else read_document(path)

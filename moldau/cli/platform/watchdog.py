@@ -6,7 +6,7 @@ import asyncio
 import os
 
 from moldau.cli.common.errors import CliError
-from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.platform.supervisor import PlatformSupervisor
 
 _POLL_S = 0.5

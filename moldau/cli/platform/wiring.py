@@ -14,9 +14,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from moldau.cli.platform.parts.messages import FRONT_ENDS, PartKind, PartSpec, split_list
-from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
-from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
+from moldau.cli.common.addresses import join_address
+from moldau.cli.common.platform_file import InvalidPlatform, PartKind, PartSection, PlatformFile
+from moldau.cli.platform.parts.messages import FRONT_ENDS, PartSpec, split_list
+from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, reachable_host
 from moldau.cli.platform.state_dir import FEEDS, STATUS
 from moldau.client.config import Connection, follow_settings_file, from_java
 from moldau.client.net.tls_files import inline_pem_files
@@ -195,7 +196,7 @@ class _Wiring:
         """
         if "config" not in values:
             return {}
-        from moldau.core.server.config.sources import read_file
+        from moldau.core.config.sources import read_file
 
         try:
             return {key: text for path in split_list(values["config"]) for key, text in read_file(path).items()}

@@ -15,12 +15,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+from moldau.cli.common.addresses import join_address
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
-from moldau.cli.platform.parts.messages import PartKind, PartSpec, StartRequest
+from moldau.cli.common.platform_file import PartKind, SupervisorConfig
+from moldau.cli.platform.parts.messages import PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
-from moldau.cli.platform.platform_file import SupervisorConfig
-from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address
+from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable
 from moldau.cli.platform.state_dir import append_log
 from moldau.cli.quickstart.lock_owner import listening_holder
 

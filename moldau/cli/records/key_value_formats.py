@@ -19,10 +19,10 @@ import msgspec
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
+from moldau.cli.common.registry_access import REGISTRY_HINT, registry_client, registry_error, schema_type_of
 from moldau.cli.common.rest_options import RestLogin
 from moldau.cli.records.formatters import JsonText, TranscodedJson, UndecodedBytes
 from moldau.cli.records.record_writer import InputEncoder
-from moldau.cli.services.schema import REGISTRY_HINT, registry_client, registry_error, schema_type_of
 from moldau.client.consumer.headers import headers_of
 from moldau.core.base.text import decode_text
 from moldau.serialization import wire_format

@@ -251,8 +251,8 @@ def consume(
     ending = ShutdownGuard()
     decoding: Any = nullcontext()
     if decode or key_format or value_format:
+        from moldau.cli.common.registry_access import client_of
         from moldau.cli.records.key_value_formats import OutputDecoder, registry_login
-        from moldau.cli.services.schema import client_of
 
         open_registry = partial(client_of, registry_login(url))
         decoding = reader.prepare = OutputDecoder(

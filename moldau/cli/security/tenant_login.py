@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from moldau.cli.common.addresses import join_address
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
-from moldau.cli.platform.ports import join_address
 from moldau.client.admin import users
 from moldau.client.admin.configs import describe_broker_configs
 from moldau.client.admin.propagation import read_until

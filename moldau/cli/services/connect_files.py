@@ -61,7 +61,7 @@ def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
 
 def _is_platform(path: Path) -> bool:
     """Return whether a file is a platform file with a [connect] section."""
-    from moldau.cli.platform.platform_file import read_document
+    from moldau.cli.common.platform_file import read_document
 
     try:
         section = read_document(path).get("connect")
@@ -73,7 +73,7 @@ def _is_platform(path: Path) -> bool:
 
 def _enter_platform(path: Path) -> ConfigFiles:
     """Return a platform's worker settings and connectors, and switch the command to its folder and registry."""
-    from moldau.cli.platform.platform_file import parse_platform, read_document
+    from moldau.cli.common.platform_file import parse_platform, read_document
     from moldau.connect.runtime.config_files import ConfigFiles
 
     context, document = click.get_current_context(), read_document(path)

@@ -16,9 +16,9 @@ from moldau.cli.common.option_kinds import file_option, limit_option, repeated_o
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
+from moldau.cli.common.part_options import part_address, watch_options
 from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
-from moldau.cli.services.part_options import part_address, watch_options
 from moldau.cli.sql.listen import sandbox_option
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command

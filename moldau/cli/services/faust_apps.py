@@ -11,9 +11,9 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP
 from moldau.cli.common.output import message
+from moldau.cli.common.sql_files import is_sql_file
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.user_objects import find_object
-from moldau.cli.sql.files import is_sql_file
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection

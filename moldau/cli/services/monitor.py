@@ -11,7 +11,7 @@ import click
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
-from moldau.cli.services.part_options import part_address, part_option, watch_options
+from moldau.cli.common.part_options import part_address, part_option, watch_options
 from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
       moldau monitor -b localhost:9092 --connect http://localhost:8083 --listen 0.0.0.0:9645
     """
     from moldau.cli.common.readiness import notify_ready
-    from moldau.cli.platform.health_export import HealthExporter, pause_s
+    from moldau.cli.services.health_export import HealthExporter, pause_s
     from moldau.client.pipeline.failed_feeds import write_failed_feeds
     from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
     from moldau.client.pipeline.monitor import PipelineMonitor

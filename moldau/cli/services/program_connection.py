@@ -10,7 +10,7 @@ import click
 
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import connect_to, running_platform
-from moldau.cli.sql.files import program_id
+from moldau.cli.common.sql_files import program_id
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection

@@ -14,8 +14,8 @@ def main(program: str, descriptor: str) -> int:
     # Ignore Ctrl-C during startup. The parent handles it and stops this process.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     from moldau.cli.common.errors import describe_error
+    from moldau.cli.common.sql_files import is_sql_file
     from moldau.cli.services.streams import load
-    from moldau.cli.sql.files import is_sql_file
     from moldau.cli.sql.programs import load_sql
     from moldau.streams.runtime.process import run
     from moldau.streams.runtime.process_pool import ParentLink

@@ -15,12 +15,12 @@ from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options, without_foreign_profile
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.common.part_log import start_part_log
+from moldau.cli.common.sql_files import is_sql_file
 from moldau.cli.services.faust_apps import is_faust_app, run_faust
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.user_objects import find_object
-from moldau.cli.sql.files import is_sql_file
 from moldau.cli.sql.programs import load_sql, load_when_registered
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from moldau.cli.common.platform_socket import RunningPlatform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.rest_options import profile_for
 from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.common.sql_files import decode_script, read_script, search_modules_in
 from moldau.cli.records.produce_consume import registry_option
-from moldau.cli.sql.files import decode_script, read_script, search_modules_in
 from moldau.cli.sql.listen import listen_options, serve
 
 if TYPE_CHECKING:
@@ -180,8 +180,8 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
             settings = SerializerSettings.parse(serializer, client, {REGISTRY_VARIABLE: default})
             registry = stack.enter_context(closing(settings.clients()[0]))
         elif chosen:
+            from moldau.cli.common.registry_access import client_of
             from moldau.cli.records.key_value_formats import registry_login
-            from moldau.cli.services.schema import client_of
 
             registry = stack.enter_context(closing(client_of(registry_login(url))))
         addresses = _programs(programs, connection)
@@ -203,7 +203,7 @@ def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:
     sections = _platform_addresses(connection).items()
     if not urls and not sections:  # return early, to avoid the slow imports below
         return []
-    from moldau.cli.services.part_options import part_address
+    from moldau.cli.common.part_options import part_address
     from moldau.client.pipeline.parts import PartAddress
 
     if urls:

@@ -74,8 +74,8 @@ def listen_options(command: F) -> F:
 
 def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     """Serve the PostgreSQL port until SIGTERM or Ctrl-C. `flags` has the values of the `listen_options`."""
+    from moldau.cli.common.addresses import join_address
     from moldau.cli.common.readiness import notify_ready
-    from moldau.cli.platform.ports import join_address
     from moldau.client.config import split_address
     from moldau.client.errors import Unreachable
     from moldau.client.net.user_logins import LoginTarget

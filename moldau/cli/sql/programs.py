@@ -15,7 +15,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.output import message
-from moldau.cli.sql.files import read_script
+from moldau.cli.common.sql_files import read_script
 
 if TYPE_CHECKING:
     from moldau.streams import App

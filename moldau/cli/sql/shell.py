@@ -12,8 +12,8 @@ from contextlib import closing
 from moldau.cli.common.errors import CliError, describe_error
 from moldau.cli.common.invocation import with_invocation
 from moldau.cli.common.output import message
+from moldau.cli.common.sql_files import read_script
 from moldau.cli.sql.completion import Completer
-from moldau.cli.sql.files import read_script
 from moldau.cli.sql.line_editor import LineEditor
 from moldau.cli.sql.runner import ScriptRunner
 from moldau.sql.declarations.tokens import is_complete

@@ -11,6 +11,9 @@ from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import ConfigError, CorruptData
 from moldau.core.base.files import OsFiles
 from moldau.core.base.ids import random_uuid, uuid_from_text, uuid_text
+from moldau.core.config.broker_config import CONTROLLER, BrokerConfig
+from moldau.core.config.cluster_config import advertised_controllers, controller_listener
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, META_FILE, parse_partition_directory
 from moldau.core.log.recovery.checkpoint_files import decode_meta_properties
 from moldau.core.metadata import features
@@ -19,10 +22,7 @@ from moldau.core.metadata.formatter import StorageFormatter, prepare_directories
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security.scram import ScramUpsertion, decide_alteration
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
-from moldau.core.server.config.broker_config import CONTROLLER, BrokerConfig
-from moldau.core.server.config.cluster_config import advertised_controllers, controller_listener
-from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.node.log_directories import create_formatter, log_dir_paths
+from moldau.core.server.cluster.log_directories import create_formatter, log_dir_paths
 from moldau.security.sasl.scram import SALT_BYTES, ScramMechanism, salted_password
 
 COLUMNS = ("path", "state", "cluster_id", "node_id", "directory_id", "partitions", "bytes", "clean")

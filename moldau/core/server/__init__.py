@@ -1,1 +1,1 @@
-"""The broker and controller server: listeners, request handling, and the wiring of the lower layers."""
+"""The broker and controller server: listeners, request handling, and the wiring of the services and lower layers."""

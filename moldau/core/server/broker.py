@@ -16,6 +16,13 @@ from typing import TYPE_CHECKING
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageError
 from moldau.core.base.files import unlink_all
 from moldau.core.base.ids import random_uuid
+from moldau.core.config import kafka_keys
+from moldau.core.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
+from moldau.core.config.cluster_config import inter_broker_listener
+from moldau.core.config.dynamic_config import DynamicBrokerConfig
+from moldau.core.config.node_config import NodeConfig, options
+from moldau.core.config.sasl_config import described_listener_options
+from moldau.core.config.tls_config import dynamic_tls_options
 from moldau.core.log.file_names import NEW_HISTORY_FILE, RESTORED_FILE
 from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_view import ConfigView
@@ -28,30 +35,23 @@ from moldau.core.replication.partition import Partition
 from moldau.core.replication.peer_brokers import PeerBrokers
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.cluster import restored_node
+from moldau.core.server.cluster.log_directories import create_formatter, open_directories, warn_about_missing_log_dirs
 from moldau.core.server.cluster.membership import ClusterMembership
 from moldau.core.server.cluster.metadata_replica import make_controller
-from moldau.core.server.config import kafka_keys
-from moldau.core.server.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
-from moldau.core.server.config.cluster_config import inter_broker_listener
-from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
-from moldau.core.server.config.node_config import NodeConfig, options
-from moldau.core.server.config.sasl_config import described_listener_options
-from moldau.core.server.config.tls_config import dynamic_tls_options
-from moldau.core.server.mirror.manager import MirrorManager
+from moldau.core.server.environment import NodeEnvironment, wait_for_pending
 from moldau.core.server.monitoring.diagnostics import process_diagnostics
 from moldau.core.server.monitoring.status_log import BrokerStatus, StatusLog
 from moldau.core.server.node.coordinators import Coordinators
-from moldau.core.server.node.environment import NodeEnvironment, wait_for_pending
 from moldau.core.server.node.kafka_tiering import kafka_tiering_problem, warn_about_kafka_segments
 from moldau.core.server.node.listeners import Listeners
-from moldau.core.server.node.log_directories import create_formatter, open_directories, warn_about_missing_log_dirs
 from moldau.core.server.node.request_handling import RequestHandling
 from moldau.core.server.node.storage import NodeStorage
 from moldau.core.server.tenants.authorizer_check import missing_authorizer
 from moldau.core.server.ticker import Ticker
+from moldau.core.services.mirror.manager import MirrorManager
 
 if TYPE_CHECKING:
-    from moldau.core.server.remote.manager import RemoteLogManager
+    from moldau.core.services.tiering.manager import RemoteLogManager
 
 log = logging.getLogger("moldau.server")
 
@@ -121,7 +121,9 @@ class BrokerServer:
         self.coordinators = Coordinators(env, self.controller, self.replicas, view)
         self.replicas.on_became_leader = self.coordinators.on_partition_led
         self._make_remote_log_manager()
-        self.mirrors = MirrorManager(env, self.controller, self.replicas, self.coordinators)
+        self.mirrors = MirrorManager(
+            env, self.controller, self.replicas, self.coordinators.groups, self.coordinators.share
+        )
         self.controller.on_image.append(self._image_changed)
 
         self.controller.writer.load()
@@ -146,7 +148,7 @@ class BrokerServer:
         if not self.configs.remote.enabled:
             return
         # Imported late, because most brokers do not use tiered storage.
-        from moldau.core.server.remote.manager import RemoteLogManager
+        from moldau.core.services.tiering.manager import RemoteLogManager
 
         try:
             self.remote = RemoteLogManager(self.env, self.controller, self.replicas)

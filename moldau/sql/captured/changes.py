@@ -25,9 +25,9 @@ from moldau.serialization.structs.registry import StructRegistry
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.topics.log import selected
+from moldau.streams.app import App
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.dsl.app import App
 from moldau.streams.dsl.captured_tables import DEBEZIUM
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine.sources.change_events import TableChanges

@@ -19,7 +19,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable, quoted
 from moldau.sql.topics.revisions import REVISION, revisions
 from moldau.sql.topics.table import RECORD_COLUMNS, TopicBatch, TopicReader
-from moldau.streams.dsl.app import App
+from moldau.streams.app import App
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateTable

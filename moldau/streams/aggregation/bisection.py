@@ -7,8 +7,8 @@ from typing import Any, TypeVar, cast
 
 import polars as pl
 
-from moldau.streams.engine.error_handling import RECORD_ERRORS
 from moldau.streams.errors import SpillCorrupt, SpillFailed
+from moldau.streams.execution.error_handling import RECORD_ERRORS
 
 T = TypeVar("T", bound=list[Any] | pl.DataFrame)
 R = TypeVar("R")

@@ -28,8 +28,8 @@ from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.windows import Hopping
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, ClosingCursor
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
 

@@ -8,10 +8,10 @@ from typing import Any, ClassVar
 
 import polars as pl
 
+from moldau.streams.columnar.column_spans import shared_span
 from moldau.streams.columnar.columns import DTYPES, to_column
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.field_types import FieldType
-from moldau.streams.tracing.column_context import shared_span
 
 _IS_NEEDED = "is_needed"
 

@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from zlib import crc32
 
 from moldau.client.views.declaration import ViewDeclaration
-from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.direct_views import DirectView, ViewForms
+from moldau.streams.dsl.faust_changelog import FaustChangelog
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
 from moldau.streams.dsl.row_versions import GroupVersionsNode
 from moldau.streams.dsl.sent_results import SentPlan, sent_plans
@@ -33,7 +34,6 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windowing import check_early_results
-from moldau.streams.faust_apps.changelog import FaustChangelog
 
 REORDER_ADVICE = (
     "write it to a new topic, give its sinks new tables, set moldau.sql.join.order=linked, and start with --rebuild-all"

@@ -14,9 +14,9 @@ import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.aggregation.columns import sole_field
 from moldau.streams.aggregation.partial.partial_aggregates import REMAINDER, UPDATED, Aggregator
+from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import SelectNode

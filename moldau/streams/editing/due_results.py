@@ -20,7 +20,7 @@ from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay_results import final_results
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 from moldau.streams.engine.frontiers import Frontier, frontier_key, grouping_of
-from moldau.streams.engine.stream_time import UNKNOWN
+from moldau.streams.state.time_progress import UNKNOWN
 
 
 def is_settled(comparison: Comparison) -> bool:

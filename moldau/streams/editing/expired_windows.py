@@ -21,8 +21,8 @@ from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.program_graph import following_steps
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.engine.frontiers import frontier_key, grouping_of
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, combined_progress
 from moldau.streams.operators.clock_filter import has_expired
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress, combined_progress
 
 
 def incomplete_until(

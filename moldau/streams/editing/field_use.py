@@ -18,6 +18,7 @@ from msgspec import NODEFAULT
 
 from moldau.serialization.structs.shapes import SCHEMA_DEFAULTS
 from moldau.streams.columnar.computed_field import ComputedField
+from moldau.streams.columnar.row_formats import RowFormat, row_format
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
@@ -29,7 +30,6 @@ from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, JoinNode, MapNode, SourceNode, Step
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
-from moldau.streams.dsl.values.row_formats import RowFormat, row_format
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.worker.class_fields import resolved

@@ -24,6 +24,7 @@ from functools import cache, partial
 from typing import Any, get_origin
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.final_results import FinalResultsNode
@@ -41,7 +42,6 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.column_edits import new_layout

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from moldau.core.base.decoding import prepared
-from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
+from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 
 # Increase this when a Moldau release computes different fingerprints (hashes of the code) for the same program.
 # Fingerprints that were stored with another version number are treated as unknown.

@@ -13,8 +13,8 @@ from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.topic_formats import SchemaIds
+from moldau.streams.execution.error_handling import RecordWriter
 
 _CHUNKS = 2  # read each partition in several chunks, so that a replay commits several times, as on a cluster
 

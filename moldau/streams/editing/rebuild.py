@@ -31,12 +31,12 @@ from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import ProgramStorage, compaction_hint
 from moldau.streams.editing.switch import Switch, filled_outputs
-from moldau.streams.engine.error_handling import BROKEN
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.missing_fields import MissingFields
-from moldau.streams.engine.recent_drops import RecentDrops, describe_drops
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
 from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.execution.error_handling import BROKEN
+from moldau.streams.execution.recent_drops import RecentDrops, describe_drops
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 logger = logging.getLogger("moldau.streams.progress")
 

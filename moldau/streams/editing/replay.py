@@ -33,14 +33,15 @@ from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.seeded_rows import changed_rows
 from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.error_handling import Headers, OffsetCallback, RecordWriter
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.execution.error_handling import Headers, OffsetCallback, RecordWriter
+from moldau.streams.execution.stream_time import EngineClock
+from moldau.streams.operators.joins.table_lookup import TableLookupOperator
 from moldau.streams.operators.processor import ProcessOperator
-from moldau.streams.operators.table_lookup import TableLookupOperator
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.processor_state import WALL_TIMERS
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 _UNREAD = TaskProgress(0, "", {})
 

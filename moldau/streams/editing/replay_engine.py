@@ -18,7 +18,6 @@ from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.seeded_rows import timeless_rows
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.engine.frontiers import Frontier, frontier_key, grouping_of
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.outputs.held_rows import without_held_rows
@@ -27,10 +26,12 @@ from moldau.streams.engine.stages.operator_stage import OperatorStage
 from moldau.streams.engine.stages.source_stage import SourceStage
 from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.step_runner import result_batch
-from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, VALUE
-from moldau.streams.operators.table_queries import QueryableOperator
+from moldau.streams.execution.error_handling import DroppedRecords, OriginalRecord
+from moldau.streams.execution.operator import GROUP_KEY, VALUE
+from moldau.streams.execution.stream_time import StreamTime
+from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _SEED_ROWS = 1 << 14
 

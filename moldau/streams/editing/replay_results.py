@@ -31,8 +31,8 @@ from moldau.streams.editing.program_graph import ANY_TOPIC, state_topic
 from moldau.streams.editing.replay_store import STATE, ReplayStore, topic_prefix
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import Chunk, ProgramStorage, Write, whole_topic
-from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.sink_writer import RETRACTION
+from moldau.streams.execution.error_handling import Headers
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
 _OWN, _FOREIGN = b"o", b"f"

@@ -9,9 +9,9 @@ from typing import NamedTuple, Protocol
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.frontiers import Frontiers
 from moldau.streams.engine.topic_formats import SchemaIds
+from moldau.streams.execution.error_handling import Headers
 
 # A record's topic, key, value, timestamp, partition and headers.
 Write = tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]

@@ -11,14 +11,14 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import KEY
-from moldau.streams.engine.error_handling import ErrorPolicy
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.engine.operator_services import OperatorServices
 from moldau.streams.engine.operator_task import OperatorTask
-from moldau.streams.engine.owners import Owners
 from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.execution.error_handling import ErrorPolicy
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Sender
 from moldau.streams.operators.combinations import Combination
 from moldau.streams.operators.factory import create_operator
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Sender
 from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.routed_store import RoutedStore

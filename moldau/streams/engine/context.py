@@ -7,22 +7,22 @@ from collections.abc import Callable, Mapping
 
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.owners import Partition
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import SourceNode, Step
-from moldau.streams.engine.changelog_writer import BulkChangeWriter
-from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.join_tables import JoinTables
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.outputs.consistent_outputs import ConsistentOutputs
-from moldau.streams.engine.owners import Partition
-from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.sources.lookup_rows import TableContext
-from moldau.streams.engine.stream_time import (
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.execution.changelog_writer import BulkChangeWriter
+from moldau.streams.execution.error_handling import BulkWriter, RecordWriter
+from moldau.streams.execution.recent_drops import RecentDrops
+from moldau.streams.execution.stream_time import (
     EngineClock,
     StreamTime,
 )
-from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.state.memory_budget import MemoryBudget
 
 

@@ -17,7 +17,7 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.value_decoders import schema_ids
 from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.error_handling import ErrorPolicy
+from moldau.streams.execution.error_handling import ErrorPolicy
 
 _SMALL_ID = b"\0\0"  # An imported schema id is small, so data with such an id starts with these bytes.
 

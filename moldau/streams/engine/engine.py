@@ -20,34 +20,29 @@ from itertools import chain, repeat
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_partition import TablePartition
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan, source_topics, task_topic
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.engine.context import EngineContext
-from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
 from moldau.streams.engine.join_tables import table_shape
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.outputs.held_rows import without_held_rows
-from moldau.streams.engine.owners import Owners
 from moldau.streams.engine.retractions import SENT_SHAPE, SentStore
 from moldau.streams.engine.stages.builder import StageBuilder
 from moldau.streams.engine.stages.operator_stage import OperatorStage
 from moldau.streams.engine.stages.source_stage import SourceStage
 from moldau.streams.engine.stages.stage import Logs, Stage
-from moldau.streams.engine.stream_time import (
-    FUTURE,
-    ClockMode,
-    EngineClock,
-    TimeProgress,
-    combined_progress,
-)
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
+from moldau.streams.execution.error_handling import RecordWriter
+from moldau.streams.execution.stream_time import ClockMode, EngineClock
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import Stateful
+from moldau.streams.state.time_progress import FUTURE, TimeProgress, combined_progress
 
 Partition = tuple[str, int]
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from moldau.streams.dsl.topology import AggregationNode, Grouping, SourceNode, Step
 from moldau.streams.dsl.windows import FixedWindow
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class Frontier(NamedTuple):

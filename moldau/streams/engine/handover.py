@@ -19,9 +19,9 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.frames import take_rows
-from moldau.streams.engine.error_handling import Headers, RecordWriter
-from moldau.streams.engine.owners import Owners, Partition, split_rows
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.columnar.owners import Owners, Partition, split_rows
+from moldau.streams.execution.error_handling import Headers, RecordWriter
+from moldau.streams.execution.operator import GROUP_KEY
 from moldau.streams.state.size_limit import SizeLimit
 
 _MEMORY_SHARE = 8  # One commit may hand over this fraction of the memory for state.

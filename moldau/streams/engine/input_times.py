@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
-from moldau.streams.operators.operator import InputProgress, Sender
+from moldau.streams.execution.operator import InputProgress, Sender
+from moldau.streams.execution.source_offsets import Offsets
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress, combined_progress
 
 
 class ProgressReport(NamedTuple):

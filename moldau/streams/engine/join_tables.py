@@ -14,18 +14,18 @@ from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, source_topics, task_topic
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
 from moldau.streams.dsl.values.timestamps import event_times
-from moldau.streams.engine.error_handling import BROKEN, NULL_KEY, record_failed
 from moldau.streams.engine.sources.lookup_rows import GlobalChanges, LookupRows, TableContext
 from moldau.streams.engine.sources.source_records import JSON_NULL, is_json
-from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, in_topic
 from moldau.streams.errors import Unwritable
+from moldau.streams.execution.error_handling import BROKEN, NULL_KEY, record_failed
 from moldau.streams.operators.versions.spans import PRUNED_AT_ONCE, HistoryWarning
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.replaced_rows import RowHistory
 from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.time_progress import UNKNOWN
 
 LOOKUP_SHAPE = "versions by key"
 _LAST_MS = 1 << 61

@@ -9,17 +9,17 @@ import polars as pl
 
 from moldau.streams.columnar.batch import KEY, ORIGIN, TIME, ColumnBatch, internal_columns, numbered_batch
 from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.owners import Owners, owners_of, runs
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.values.expressions import Expr, fields_of
-from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
 from moldau.streams.engine.join_tables import JoinTable
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
-from moldau.streams.engine.owners import Owners, owners_of, runs
-from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.operators.joined_rows import RetractionMarker
+from moldau.streams.execution.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
+from moldau.streams.operators.joins.joined_rows import RetractionMarker
+from moldau.streams.state.time_progress import TimeProgress
 from moldau.worker.renamed_fields import sampling
 
 _DECODED_BYTES = 4 << 20  # the size limit of the cache of decoded values, measured in encoded bytes

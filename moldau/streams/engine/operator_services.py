@@ -21,19 +21,19 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.frames import drop_columns, select_columns
+from moldau.streams.columnar.owners import Owners, owner_at
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.topology import calls_functions
-from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
-from moldau.streams.engine.owners import Owners, owner_at
+from moldau.streams.engine.operator_traces import traced_results
 from moldau.streams.engine.shuffle import original_record
-from moldau.streams.engine.source_offsets import InputOffsets, Offsets
-from moldau.streams.engine.stream_time import FUTURE
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
-from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.execution.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
+from moldau.streams.execution.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.execution.source_offsets import InputOffsets, Offsets
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.tracing.operators import traced_results
+from moldau.streams.state.time_progress import FUTURE
 
 _DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN})  # Later steps do not get these.
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.partial.internal_formats import SHAPE_KEY, TIMES_KEY
 from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
@@ -16,25 +17,24 @@ from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.table_lookups import CurrentLookupNode
 from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import ErrorPolicy
 from moldau.streams.engine.input_times import InputTimes, ProgressReport
 from moldau.streams.engine.operator_services import OperatorServices
-from moldau.streams.engine.source_offsets import InputOffsets
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.table_relay import TableRelay
 from moldau.streams.errors import StateMismatch
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import ErrorPolicy
+from moldau.streams.execution.operator import InputProgress, Sender
+from moldau.streams.execution.source_offsets import InputOffsets
 from moldau.streams.operators.factory import create_operator
-from moldau.streams.operators.operator import InputProgress, Sender
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.formats import shuffle_format
-from moldau.streams.state.formats.internal_formats import SHAPE_KEY, TIMES_KEY
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _PACKED = (
     CapturedRowsNode,

@@ -8,10 +8,11 @@ from moldau.streams.dsl.plan import InputPlan
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.input_times import ProgressReport
 from moldau.streams.engine.repartition import idle_step_ms
-from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import UNKNOWN, ClockMode, EngineClock, TimeProgress
+from moldau.streams.execution.source_offsets import Offsets
+from moldau.streams.execution.stream_time import ClockMode, EngineClock
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleProgress
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class ProgressReporter:

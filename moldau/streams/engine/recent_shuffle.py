@@ -8,10 +8,10 @@ import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, TIME, ColumnBatch
 from moldau.streams.columnar.frames import drop_columns, select_columns
-from moldau.streams.engine.error_handling import DroppedRecords, Places
-from moldau.streams.engine.owners import Owners, owners_of
+from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.engine.shuffle import ShuffleWriter
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.execution.error_handling import DroppedRecords, Places
+from moldau.streams.execution.operator import GROUP_KEY
 
 
 class RecentShuffleWriter(ShuffleWriter):

@@ -11,33 +11,31 @@ from dataclasses import dataclass, field
 
 import polars as pl
 
-from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
-from moldau.streams.aggregation.partial.table_rows import fail_part
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
-from moldau.streams.columnar.frames import cells, select_columns
-from moldau.streams.columnar.keys import group_keys, partitions_of
-from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.plan import JoinPlan, TablePlan
-from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
-from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, Headers, reported_row
-from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.joins import join_keys
-from moldau.streams.engine.owners import Owners, owner_at
-from moldau.streams.engine.stream_time import REPEAT_MS, UNKNOWN, TimeProgress
-from moldau.streams.errors import Unwritable
-from moldau.streams.state.formats import part_chunks
-from moldau.streams.state.formats.internal_formats import (
+from moldau.streams.aggregation.partial import part_chunks
+from moldau.streams.aggregation.partial.internal_formats import (
     NO_KEY,
     JoinRecord,
     RepartitionFormat,
     encode_join_record,
     encode_time,
 )
+from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.aggregation.partial.table_rows import fail_part
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
+from moldau.streams.columnar.frames import cells, select_columns
+from moldau.streams.columnar.keys import group_keys, partitions_of
+from moldau.streams.columnar.owners import Owners, owner_at
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.plan import JoinPlan, TablePlan
+from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
+from moldau.streams.engine.handover import Handover
+from moldau.streams.engine.joins import join_keys
+from moldau.streams.errors import Unwritable
+from moldau.streams.execution.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, Headers, reported_row
+from moldau.streams.execution.stream_time import IDLE_STEP_MS, REPEAT_MS
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 from moldau.streams.tracing.causes import TRACES_HEADER
 
-# The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
-# always changing, and each broadcast costs a transaction.
-IDLE_STEP_MS = 1000
 # This interval replaces IDLE_STEP_MS for a join that has no operator after it. Rare broadcasts are enough there,
 # because the join does not use an idle partition's time to delete old row versions.
 _HISTORY_STEP_MS = 3_600_000

@@ -42,25 +42,25 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.frames import cells, drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.sent_results import SentPlan
 from moldau.streams.dsl.topology import InputNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import FieldType
-from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import DroppedRecords
-from moldau.streams.engine.owners import Owners
 from moldau.streams.engine.removed_rows import TARGET, has_table_keys
-from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import StateMismatch
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import DroppedRecords
+from moldau.streams.execution.operator import VALUE
 from moldau.streams.operators.async_results import decoded_results
-from moldau.streams.operators.operator import VALUE
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.time_progress import TimeProgress
 
 SENT_SHAPE = "the results that were sent for each row"
 

@@ -27,6 +27,7 @@ from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
+from moldau.streams.columnar.owners import Owners, concat_owned, owner_at, owners_of, split_rows
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -46,7 +47,10 @@ from moldau.streams.dsl.topology import AggregationNode, MapNode, SourceNode, To
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
-from moldau.streams.engine.error_handling import (
+from moldau.streams.engine.handover import Handover
+from moldau.streams.engine.progress_reports import ProgressReporter
+from moldau.streams.errors import Unwritable
+from moldau.streams.execution.error_handling import (
     NULL_KEY,
     DroppedRecords,
     ErrorPolicy,
@@ -54,17 +58,13 @@ from moldau.streams.engine.error_handling import (
     Places,
     reported_row,
 )
-from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.owners import Owners, concat_owned, owner_at, owners_of, split_rows
-from moldau.streams.engine.progress_reports import ProgressReporter
-from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import FUTURE, TimeProgress
-from moldau.streams.errors import Unwritable
+from moldau.streams.execution.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE, Sender
+from moldau.streams.execution.source_offsets import Offsets
 from moldau.streams.operators.combinations import combination_of
-from moldau.streams.operators.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE, Sender
 from moldau.streams.operators.over.candidates import candidate_filter_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
+from moldau.streams.state.time_progress import FUTURE, TimeProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
 _BUFFERED_BYTES = 2 << 20  # send the buffer at this size, while it is still in the CPU cache

@@ -27,10 +27,10 @@ from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import JSON, SinkNode
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.execution.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
 
 RETRACTION = "moldau.retraction"
 # Outputs omit these headers, because they describe the encoding of the input. For example, a deserializer would use the

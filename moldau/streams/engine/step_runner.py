@@ -16,6 +16,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.partial.window_assignment import late_records
+from moldau.streams.aggregation.stored.readers import has_only_net_changes
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
@@ -32,6 +33,7 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.frames import cells, constant_column, drop_columns, select_columns, take_rows
 from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.owners import Owners, split_batch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.direct_views import DirectViewNode
@@ -65,10 +67,8 @@ from moldau.streams.dsl.topology import (
     needs_old_values,
     needs_retractions,
 )
-from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
-from moldau.streams.engine.outputs.net_changes import has_only_net_changes, net_changes, new_rows
+from moldau.streams.engine.outputs.net_changes import net_changes, new_rows
 from moldau.streams.engine.outputs.table_output import TableOutput
-from moldau.streams.engine.owners import Owners, split_batch
 from moldau.streams.engine.removed_rows import (
     TARGET,
     for_topics,
@@ -79,9 +79,10 @@ from moldau.streams.engine.removed_rows import (
 )
 from moldau.streams.engine.retractions import SentResults
 from moldau.streams.engine.sink_writer import SinkWriter
-from moldau.streams.engine.step_costs import StepCosts
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
+from moldau.streams.execution.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
+from moldau.streams.execution.step_costs import StepCosts
 from moldau.streams.tracing.batch_calls import run_step
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")

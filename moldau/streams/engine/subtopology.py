@@ -28,10 +28,19 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
 )
 from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_column
+from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.topology import AggregationNode, Step
 from moldau.streams.dsl.windows import Hopping
-from moldau.streams.engine.error_handling import (
+from moldau.streams.engine.frontiers import Frontier, flow_name
+from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.missing_fields import MissingFields
+from moldau.streams.engine.operator_traces import note_aggregated
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
+from moldau.streams.engine.shuffle import ShuffleWriter
+from moldau.streams.engine.step_runner import StepRunner
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.execution.error_handling import (
     LATE,
     NULL_KEY,
     DroppedRecords,
@@ -39,19 +48,11 @@ from moldau.streams.engine.error_handling import (
     Places,
     RecordWriter,
 )
-from moldau.streams.engine.frontiers import Frontier, flow_name
-from moldau.streams.engine.joins import StreamTableJoin
-from moldau.streams.engine.missing_fields import MissingFields
-from moldau.streams.engine.owners import Owners, owners_of
-from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
-from moldau.streams.engine.shuffle import ShuffleWriter
-from moldau.streams.engine.step_runner import StepRunner
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, Timestamps
-from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.execution.operator import TOPIC
+from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.operators.combinations import combination_of
-from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.changelog import Changelog
-from moldau.streams.tracing.operators import note_aggregated
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
 

@@ -15,7 +15,7 @@ import polars as pl
 from moldau.streams.columnar.batch import HEADERS, STREAM_TIME, TIME
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.engine.shuffle import ShuffleWriter
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.versions.topic_versions import STORED
 from moldau.streams.state.row_timelines import BEGINNING
 

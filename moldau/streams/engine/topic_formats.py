@@ -28,13 +28,13 @@ from moldau.streams.columnar.projections.projection import needed_fields
 from moldau.streams.columnar.projections.projection_protocol import Projection
 from moldau.streams.columnar.projections.value_projection import projection_of
 from moldau.streams.columnar.records import SPANS_MIN, RecordColumns
+from moldau.streams.columnar.row_formats import RowFormat, ValueDecoder, row_format
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.row_formats import RowFormat, ValueDecoder, row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,

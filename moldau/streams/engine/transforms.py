@@ -42,7 +42,7 @@ from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.values.timestamps import to_milliseconds
-from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords
+from moldau.streams.execution.error_handling import RECORD_ERRORS, DroppedRecords
 from moldau.streams.tracing.columns import with_inherited_traces
 
 FAILED = object()

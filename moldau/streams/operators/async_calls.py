@@ -28,15 +28,15 @@ from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.topology import function_name, needs_old_values
-from moldau.streams.engine.error_handling import reported_row
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.engine.user_loop import UserLoop
+from moldau.streams.execution.error_handling import reported_row
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import QueryableOperator
+from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.operators.async_results import AsyncResults, decoded_results
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.operators.row_results import RowResults
-from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.state.time_progress import TimeProgress
 from moldau.streams.tracing.columns import traces_of
 
 _STARTED_MAX = 4096  # The maximum number of started calls per partition. A high `concurrency` increases it.

@@ -24,11 +24,10 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import NEW, OLD, RowChanges, change_columns
+from moldau.streams.execution.changes import NEW, OLD, RowChanges, change_columns
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import (
@@ -39,6 +38,7 @@ from moldau.streams.state.formats.captured_format import (
     msgpack_indexes,
 )
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
+from moldau.streams.state.time_progress import TimeProgress
 
 RUN_MIN = 64  # Fewer events than this are faster one by one.
 _BATCH_ROWS = 1 << 15

@@ -27,12 +27,12 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.clock_filters import CLOCK, NOW, ClockFilterNode
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.joins.changing_rows import summed
 from moldau.streams.operators.joins.stored_values import change_frame
-from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_index import Changes, RowIndex
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _SIGN_BIT = np.int64(-1 << 63)
 _DUE_KEY = b"T"

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import polars as pl
 
-from moldau.streams.engine.source_offsets import Offsets, has_reached
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.source_offsets import Offsets, has_reached
 from moldau.streams.state.captured_rows import CapturedRows
 from moldau.streams.state.formats.captured_format import decode_message
 from moldau.streams.state.row_queue import RowQueue

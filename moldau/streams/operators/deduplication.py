@@ -13,10 +13,10 @@ import msgspec
 import polars as pl
 
 from moldau.streams.dsl.merging import DeduplicationNode
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer
 from moldau.streams.state.keyed_store import key_time, time_key
+from moldau.streams.state.time_progress import TimeProgress
 
 DUPLICATE = "duplicate"  # the reason under which dropped duplicates are counted
 _ID, _EXPIRY = b"i", b"e"

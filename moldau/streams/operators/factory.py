@@ -33,29 +33,29 @@ from moldau.streams.dsl.table_lookups import CurrentLookupNode, ExactLookupNode,
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
+from moldau.streams.execution.operator import Operator, OperatorContext
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.clock_filter import ClockFilter
-from moldau.streams.operators.current_lookup import CurrentLookup
 from moldau.streams.operators.deduplication import DeduplicationOperator
-from moldau.streams.operators.exact_lookup import ExactLookup
 from moldau.streams.operators.final_results import FinalResults
-from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.joins.asof import AsofJoin
+from moldau.streams.operators.joins.current_lookup import CurrentLookup
+from moldau.streams.operators.joins.exact_lookup import ExactLookup
 from moldau.streams.operators.joins.join_operators import CurrentJoin, MatchFinder
+from moldau.streams.operators.joins.joined_rows import JoinedRows
 from moldau.streams.operators.joins.joined_table import JoinedTable
 from moldau.streams.operators.joins.semi import SemiJoinOperator
+from moldau.streams.operators.joins.stream_join import StreamJoinOperator
+from moldau.streams.operators.joins.table_lookup import TableLookupOperator
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
 from moldau.streams.operators.latest_rows import LatestRows
 from moldau.streams.operators.materialized import MaterializedRows
 from moldau.streams.operators.merge import MergeOperator
-from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.over.operator import OverOperator
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.recent_results import RecentResults
 from moldau.streams.operators.row_versions import RowVersions
-from moldau.streams.operators.stream_join import StreamJoinOperator
-from moldau.streams.operators.table_lookup import TableLookupOperator
 from moldau.streams.operators.versions.group_versions import GroupVersions
 from moldau.streams.operators.versions.join_versions import JoinVersions
 from moldau.streams.operators.versions.keyed_versions import KeyedVersions

@@ -30,9 +30,9 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_time, time_key
+from moldau.streams.state.time_progress import TimeProgress
 from moldau.streams.tracing.columns import without_trace
 
 _HELD, _INDEX, _NEXT_NUMBER, _RETRACTED = b"h", b"i", b"n", b"r"

@@ -20,13 +20,13 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.consistency import emits_each_record
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.execution.changes import RowChanges
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
 from moldau.streams.state.keyed_store import time_key
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
 

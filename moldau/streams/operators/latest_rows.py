@@ -16,12 +16,12 @@ from moldau.streams.columnar.binary import are_null, are_true, column_of, last_i
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells, frame_of, take_columns
 from moldau.streams.dsl.tables import LatestRowsNode
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import NEW, OLD, RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.execution.changes import NEW, OLD, RowChanges
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.packed_map import COLUMN_MIN
+from moldau.streams.state.time_progress import TimeProgress
 
 
 class LatestRows(StoredTable):

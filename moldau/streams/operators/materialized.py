@@ -21,10 +21,10 @@ from moldau.streams.columnar.batch import CHANGE, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.materialized import MaterializedNode
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.execution.changes import RowChanges
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import StoredTable
+from moldau.streams.state.time_progress import TimeProgress
 
 _ROW, _COUNT = b"r", b"n"
 _DIGEST_DIGITS = 32

@@ -9,9 +9,9 @@ import polars as pl
 
 from moldau.streams.columnar.batch import KEY, ROW_KEY
 from moldau.streams.dsl.merging import MergeNode
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.operator import InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, input_values, whole_updates
+from moldau.streams.state.time_progress import TimeProgress
 
 
 class MergeOperator:

@@ -22,9 +22,10 @@ import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, ChangeKind, concat_rows
 from moldau.streams.dsl.topology import REVISE_FOR, SourceNode
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Timestamps
-from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.state.row_queue import PEEK_BYTES, RowQueue
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 _NAME = struct.Struct(">HIQ")  # encodes a queue's name from its input, partition and run number
 _LAST_RUN = 1 << 63

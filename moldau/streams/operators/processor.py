@@ -22,13 +22,13 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import calls_functions
-from moldau.streams.engine.error_handling import RECORD_ERRORS, reported_row
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.error_handling import RECORD_ERRORS, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, input_values
 from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
+from moldau.streams.state.time_progress import TimeProgress
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096

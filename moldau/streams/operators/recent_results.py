@@ -18,12 +18,12 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, TIME, concat_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.dsl.materialized import RecentResultsNode
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.execution.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.operators.materialized import content_digest, numbered_key
-from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
+from moldau.streams.state.time_progress import TimeProgress
 
 _FRAME, _TIME, _NEWEST = b"f", b"t", b"n"
 _ZERO = time_key(0)

@@ -28,11 +28,11 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import RowVersionsNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.topology import REDUCED, InputNode
-from moldau.streams.engine.error_handling import RECORD_ERRORS, reported_row
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.changes import RowChanges
+from moldau.streams.execution.error_handling import RECORD_ERRORS, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 SINCE = "\0since"  # the time at which a record takes effect
 _REDUCED = b"r"

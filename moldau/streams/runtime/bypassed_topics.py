@@ -11,8 +11,8 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import LATEST
 from moldau.core.base.errors import KafkaError
+from moldau.streams.columnar.owners import Partition
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.engine.owners import Partition
 
 logger = logging.getLogger("moldau.streams")
 

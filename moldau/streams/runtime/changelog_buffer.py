@@ -20,7 +20,7 @@ from moldau.core.protocol.compression import CompressionCodec, by_name
 from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans
 from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.records import ValueSpans
-from moldau.streams.engine.error_handling import OffsetCallback
+from moldau.streams.execution.error_handling import OffsetCallback
 
 CHUNK_RECORDS_MIN = 1024  # A shorter list is not worth loading the compiled encoder.
 # This level is twice as fast as the default for rows with ids and times, and its output is a tenth larger.

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.streams.columnar.owners import Owners, runs
 from moldau.streams.columnar.records import (
     RecordColumns,
     columns,
@@ -22,7 +23,6 @@ from moldau.streams.columnar.records import (
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.engine.owners import Owners, runs
 from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker_context import WorkerContext

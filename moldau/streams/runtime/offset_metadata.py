@@ -18,8 +18,8 @@ from collections.abc import Iterable, Mapping
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.frontiers import Frontier, Frontiers
-from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.errors import KeysMoved, SourceTopicRecreated
+from moldau.streams.state.time_progress import UNKNOWN
 
 _PARTITIONS = "#"
 _START = "@"

@@ -21,7 +21,7 @@ from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.engine.recent_drops import describe_drops
+from moldau.streams.execution.recent_drops import describe_drops
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.edits.stored_joins import with_stored_joins

@@ -13,7 +13,7 @@ from collections import OrderedDict
 
 from confluent_kafka import KafkaError, Message
 
-from moldau.streams.engine.error_handling import Headers
+from moldau.streams.execution.error_handling import Headers
 from moldau.streams.runtime.oversized_records import OversizedRecords
 
 PERMANENT = frozenset(

@@ -28,8 +28,8 @@ from moldau.client.producer.direct_producer import compression_of
 from moldau.client.producer.open_batch import RecordTuple, encode_headers
 from moldau.core.base.errors import InvariantBroken, MoldauError
 from moldau.streams.columnar.binary import ByteStrings, as_list, count_of
-from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.execution.error_handling import Headers, OffsetCallback
 from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
 from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers

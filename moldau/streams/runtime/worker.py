@@ -28,12 +28,12 @@ from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import LateNode
 from moldau.streams.engine.engine import Partition, StreamEngine
-from moldau.streams.engine.error_handling import LATE
-from moldau.streams.engine.recent_drops import RecentDrops
-from moldau.streams.engine.stream_time import EngineClock
-from moldau.streams.engine.user_loop import UserLoop
-from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import MissingSourceTopic, WriteFailed
+from moldau.streams.execution.error_handling import LATE
+from moldau.streams.execution.recent_drops import RecentDrops
+from moldau.streams.execution.stream_time import EngineClock
+from moldau.streams.execution.user_loop import UserLoop
+from moldau.streams.execution.work_budget import WorkBudget
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
 from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy

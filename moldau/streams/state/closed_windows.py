@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from moldau.streams.dsl.topology import Grouping
-from moldau.streams.engine.stream_time import UNKNOWN
+from moldau.streams.state.time_progress import UNKNOWN
 
 _RANGES_MAX = 1000
 

@@ -18,9 +18,9 @@ import polars as pl
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.columnar.batch import STREAM_TIME, concat_rows
-from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
 from moldau.streams.state.keyed_store import KeyedStore, time_key
+from moldau.streams.state.time_progress import TimeProgress
 
 _POSITION, _CHUNK = b"Q", b"q"
 _DIPS_MAX = 64

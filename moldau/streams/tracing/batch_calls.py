@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 
 from moldau.streams.columnar.batch import CHANGE, ColumnBatch
+from moldau.streams.columnar.column_spans import shared_with_threads
 from moldau.streams.dsl.row_metadata import selectors_of
 from moldau.streams.dsl.topology import AggregationNode, Step
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import OperationExpr
-from moldau.streams.tracing.column_context import shared_with_threads
 from moldau.streams.tracing.columns import traces_of
 from moldau.streams.tracing.spans import ProgramSpans
 

@@ -13,8 +13,8 @@ from typing import Any
 import polars as pl
 
 from moldau.client.trace_headers import TRACEPARENT, is_sampled, trace_of, with_trace
+from moldau.streams.columnar.owners import Owners, owner_at
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.engine.owners import Owners, owner_at
 from moldau.streams.tracing.columns import traces_in, traces_of
 from moldau.worker.tracing import Span, Tracer
 

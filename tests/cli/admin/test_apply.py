@@ -9,7 +9,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.in_process import InProcessBroker
 
 CLUSTER = """

@@ -19,7 +19,7 @@ from moldau.client.groups.lag import LagReader
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.monitor import PipelineMonitor
 from moldau.console.forms.offset_reset import plan_reset
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.cli.commands import Commands
 from tests.support.coordinators.share_queue import Queue, share_broker

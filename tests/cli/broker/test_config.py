@@ -9,7 +9,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.server.config.reference_page import page
+from moldau.core.config.reference_page import page
 from tests.support.brokers.kafka_properties import BROKER, CONTROLLER, SERVER, properties
 
 

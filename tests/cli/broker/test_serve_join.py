@@ -21,10 +21,10 @@ from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, StorageError
+from moldau.core.config.shared_settings import agreed, compare
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.server.cluster.join_security import JoinSecurity
 from moldau.core.server.cluster.join_state import JoinState
-from moldau.core.server.config.shared_settings import agreed, compare
 from moldau.core.server.process import runner
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.main import run
 from moldau.cli.platform import missing_extras
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import PartSpec
 from tests.support.brokers.in_process import InProcessBroker
 
 KEY = base64.b64encode(bytes(range(32))).decode()

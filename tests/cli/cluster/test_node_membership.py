@@ -20,7 +20,7 @@ from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import parse_properties
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.cli.fake_cluster import FakeCluster

@@ -11,7 +11,8 @@ from click.testing import CliRunner
 
 from moldau.cli.broker.serve import load_settings
 from moldau.cli.common.data_dir import data_dir_option, default_data_dir
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.core.base.errors import ConfigError
 

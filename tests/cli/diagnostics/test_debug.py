@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.server.config.sasl_config import is_secret
+from moldau.core.config.sasl_config import is_secret
 from tests.core.server.test_secrets import MARK, settings
 from tests.support.brokers.moldau_broker import variable_of
 from tests.support.brokers.ports import free_port

@@ -15,9 +15,9 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.cli.platform.health_export import HealthExporter
 from moldau.cli.platform.status import _lines, _shown
 from moldau.cli.platform.status_report import PartSummary, _with_node
+from moldau.cli.services.health_export import HealthExporter
 from moldau.client.pipeline.model import Health, NodeKind, PartHealth, PipelineError, PipelineGraph, PipelineNode
 from tests.support.apps.platform_project import BROKER, Project
 from tests.support.brokers.ports import free_port

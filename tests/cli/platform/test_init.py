@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import parse_platform, read_document
 from moldau.cli.main import run
 from moldau.cli.platform import init
 from moldau.cli.platform.parts.part_commands import prepare
-from moldau.cli.platform.platform_file import parse_platform, read_document
 from moldau.cli.platform.ports import PortReservations
 from moldau.cli.platform.wiring import wire
 from tests.support.brokers.process import clean_environment

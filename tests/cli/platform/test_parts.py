@@ -14,18 +14,18 @@ import pytest
 
 from moldau.cli.common import readiness
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import PartKind, parse_platform
 from moldau.cli.main import run
 from moldau.cli.platform.parts import part_main
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, decode, encode
 from moldau.cli.platform.parts.part_commands import prepare
-from moldau.cli.platform.platform_file import parse_platform
 from moldau.cli.platform.ports import PortReservations
 from moldau.cli.platform.resources import wait_for_transactions
 from moldau.cli.platform.wiring import wire
 from moldau.client.config import Connection
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectWorker
-from moldau.core.server.config.multi_broker_config import multi_broker_settings
+from moldau.core.server.process.multi_broker_config import multi_broker_settings
 from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PROGRAM
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.threaded_broker import ThreadedBroker

@@ -8,9 +8,10 @@ import urllib.request
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.main import run
 from moldau.cli.platform import health_watch, missing_extras
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.parts.service_ports import guess_listener
 from tests.support.apps.platform_project import BROKER, Project
 from tests.support.brokers.ports import free_port

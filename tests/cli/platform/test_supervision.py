@@ -11,14 +11,14 @@ import pytest
 from rich.console import Console
 
 from moldau.cli.common import errors
+from moldau.cli.common.platform_file import PartKind, SupervisorConfig
 from moldau.cli.platform import once, resources
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.once import in_flow_order
 from moldau.cli.platform.parts import supervised_part
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec
 from moldau.cli.platform.parts.supervised_part import SupervisedPart
-from moldau.cli.platform.platform_file import SupervisorConfig
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import name_conflicts
 from moldau.cli.platform.terminal_view import StatusRow, render

@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.watch import PlatformWatcher
 
 PLAIN = PartSpec(PartKind.STREAMS, "streams.p", {"app": "p:app"})

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from moldau.cli.common.errors import CliError
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.cli.platform.watch import PlatformWatcher
 

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from moldau.cli.common.registry_access import client_of
 from moldau.cli.common.rest_options import RestLogin
-from moldau.cli.services.schema import client_of
 from moldau.core.net.http_client import HttpClient
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.in_process import run_in_process

@@ -14,8 +14,8 @@ import pytest
 from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import parse_platform
 from moldau.cli.main import run
-from moldau.cli.platform.platform_file import parse_platform
 from moldau.cli.platform.resources import apply_resources
 from moldau.cli.security import tenant_login
 from moldau.client.admin import tenant_deletion, tenants, users

@@ -13,10 +13,10 @@ import pytest
 
 from moldau.cli.common import readiness
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import InvalidPlatform, PartKind, parse_platform
 from moldau.cli.main import run
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.parts.part_commands import prepare
-from moldau.cli.platform.platform_file import InvalidPlatform, parse_platform
 from moldau.cli.sql import command
 from moldau.cli.sql.programs import load_when_registered
 from moldau.client.config import Connection

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.in_process import InProcessBroker
 
 

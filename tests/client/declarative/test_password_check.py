@@ -4,9 +4,9 @@ import tomllib
 
 import pytest
 
+from moldau.cli.common.platform_file import parse_platform
 from moldau.cli.main import run
 from moldau.cli.platform import up as up_command
-from moldau.cli.platform.platform_file import parse_platform
 from moldau.cli.platform.resources import apply_resources
 from moldau.client.admin.tenants import suspend_tenant
 from moldau.client.config import Connection

@@ -9,8 +9,8 @@ from dataclasses import asdict
 from moldau.cli.broker.serve import DEVELOPMENT
 from moldau.cli.common.data_dir import default_data_dir
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP
+from moldau.cli.common.platform_file import SupervisorConfig, parse_platform
 from moldau.cli.diagnostics import check
-from moldau.cli.platform.platform_file import SupervisorConfig, parse_platform
 from moldau.cli.platform.wiring import wire
 from moldau.cli.services import connector, schema
 from moldau.connect.runtime import plugins
@@ -20,10 +20,10 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import Secret, declared
 from moldau.connect.transforms.registry import STEP_SETTINGS
 from moldau.core.base.options import table
+from moldau.core.config.node_config import options as broker_options
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 from moldau.core.protocol.mirrors import MirrorConfig
-from moldau.core.server.config.node_config import options as broker_options
 from moldau.eventstore.subscriptions.options import Options as SubscriptionOptions
 from moldau.serialization.settings import SerializerSettings
 from moldau.streams.dsl import async_steps

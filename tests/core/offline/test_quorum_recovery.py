@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.net.node_client import NodeAddress, RequestFailure
 from moldau.core.offline.quorum_recovery.probe import Peer, PeerState, probe_broker, probe_controller
@@ -26,7 +27,6 @@ from moldau.core.quorum.raft import LogEnd
 from moldau.core.quorum.recovery import EPOCH_JUMP, OFFSET_JUMP, Recovery, recovery_of
 from moldau.core.quorum.snapshot import SnapshotId, decode, encode
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet, to_record
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from tests.support.faults.crash_points import CrashTrigger, Stop
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.metadata.disk_node import DiskNode

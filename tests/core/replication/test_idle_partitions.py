@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.broker_config import BrokerConfig
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.log.config import LogConfig
 from moldau.core.log.log_dirs.log_manager import LogManager
@@ -24,9 +25,8 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica_manager import ReplicaManager
-from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.fetch_reader import FetchReader
+from moldau.core.server.fetch.fetch_reader import FetchReader
 from moldau.core.server.handlers.fetch import fetch
 from tests.support.log.log_batches import Sender, make_batch
 from tests.support.log.log_rig import LogRig

@@ -15,6 +15,7 @@ import pytest
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.log.write_path import inline_sync
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.controller.quorum_controller import QuorumController
@@ -29,8 +30,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from moldau.core.server.node.environment import wait_for_pending
+from moldau.core.server.environment import wait_for_pending
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.testing.moved_clock import MovedClock
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker

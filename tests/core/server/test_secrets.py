@@ -14,6 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from moldau.core.config.node_config import options
+from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.config.sasl_config import is_secret, listener_options
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -30,9 +33,6 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.config.node_config import options
-from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
-from moldau.core.server.config.sasl_config import is_secret, listener_options
 from moldau.security.sasl.scram import ScramMechanism, salted_password
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment

@@ -25,8 +25,8 @@ from moldau.client.admin.acls import acls, create_acls
 from moldau.client.admin.users import set_password, users
 from moldau.client.config import Connection
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.offline.topic_reader import topic_records
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism
 from tests.conftest import Result

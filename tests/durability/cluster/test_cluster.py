@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.cluster import Cluster, SideBySide
 from tests.support.brokers.process import children_of
 from tests.support.security.certificates import Site

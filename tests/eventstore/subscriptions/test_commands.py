@@ -18,9 +18,10 @@ from unittest.mock import Mock
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.main import run
 from moldau.cli.platform import once, resources
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Store

@@ -17,9 +17,9 @@ from moldau.client.admin.configs import broker_config_sources
 from moldau.client.admin.quorum import nodes, quorum, unregister_broker
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.quorum.fetcher import QuorumFetcher
 from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import StartFailed

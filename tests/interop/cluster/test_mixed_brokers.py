@@ -19,6 +19,7 @@ from confluent_kafka.admin import AdminClient
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -39,7 +40,6 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support import requirements
 from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes, segments
 from tests.support.brokers.moldau_broker import MoldauBroker

@@ -13,7 +13,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.client.config import Connection
 from moldau.core.base.errors import KafkaError
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.interop.cluster.test_live_migration import NEW, OLD, Nodes
 from tests.support import requirements
 from tests.support.brokers.earlier_releases import source_of

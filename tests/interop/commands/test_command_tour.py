@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.in_process import run_with_files

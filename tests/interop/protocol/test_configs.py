@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from moldau.core.base.options import READ_ONLY, Option
+from moldau.core.config.node_config import options
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.config_view import ConfigType
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
@@ -24,7 +25,6 @@ from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from moldau.core.server.config.node_config import options
 from tests.support.brokers.broker_under_test import chosen_name, chosen_on_thread
 from tests.support.brokers.process import BrokerProcess
 from tests.support.waiting import wait_until

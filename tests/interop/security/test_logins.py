@@ -24,7 +24,7 @@ from kafka.net.sasl.oauth import AbstractTokenProvider as OtherTokenProvider
 
 from moldau.client.admin import users
 from moldau.client.config import Connection
-from moldau.core.server.config.oauth_config import JWKS_URL_KEY
+from moldau.core.config.oauth_config import JWKS_URL_KEY
 from moldau.security.sasl.scram import ScramMechanism
 from tests.support import foreign, requirements
 from tests.support.brokers.in_process import InProcessBroker

@@ -11,7 +11,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support import requirements
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port

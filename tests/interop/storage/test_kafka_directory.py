@@ -15,6 +15,7 @@ from moldau.client.admin import users
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.users import DelegationTokenInfo
 from moldau.client.config import Connection
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -22,7 +23,6 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import ANY_HOST, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import RELEASES, source_of

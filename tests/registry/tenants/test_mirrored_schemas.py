@@ -19,7 +19,7 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
-from moldau.core.server.mirror import metadata_sync
+from moldau.core.services.mirror import metadata_sync
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState

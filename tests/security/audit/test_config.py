@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import parse
-from moldau.core.server.config.node_config import parse_node_config
+from moldau.core.config.node_config import parse_node_config
 from moldau.security.audit.config import AuditConfig
 
 

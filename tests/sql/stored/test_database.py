@@ -126,7 +126,7 @@ import_quickly()
 from moldau import sql
 result = sql.query("SELECT n FROM {topics.new([{"n": 1}])}", bootstrap_servers="{topics.bootstrap}")
 assert "pandas" not in sys.modules
-assert "moldau.streams.dsl.app" not in sys.modules
+assert "moldau.streams.app" not in sys.modules
 assert result.to_arrow().to_pandas()["n"].tolist() == [1]
 """
     subprocess.run([sys.executable, "-c", program], check=True)

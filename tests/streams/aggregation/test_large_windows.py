@@ -8,10 +8,9 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, TestDriver
-from moldau.streams.aggregation.partial import table_windows
-from moldau.streams.engine import work_budget
+from moldau.streams.aggregation.partial import ordered_groups, table_windows
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.state import ordered_groups
+from moldau.streams.execution import work_budget
 from tests.support.scale import seed_range
 
 SECOND = timedelta(seconds=1)

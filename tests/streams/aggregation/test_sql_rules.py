@@ -8,8 +8,8 @@ import pytest
 
 from moldau.streams import App, TestDriver, collect, count, count_distinct, hopping, max, quantile, session, sum
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.aggregation.partial.spilled_rows import group_order
 from moldau.streams.columnar.keys import group_key, group_keys, plain_key
-from moldau.streams.state.spilled_rows import group_order
 from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.slow

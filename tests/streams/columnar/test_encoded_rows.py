@@ -24,8 +24,8 @@ from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.values.schema import ValueType, combined_type, value_type
-from moldau.streams.engine.error_handling import DroppedRecords
 from moldau.streams.engine.transforms import Evaluator
+from moldau.streams.execution.error_handling import DroppedRecords
 from tests.support.scale import seed_range
 
 pytestmark = pytest.mark.slow  # it compiles kernels

@@ -14,7 +14,7 @@ from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine import removed_rows
-from moldau.streams.operators.changes import RowChanges, change_columns
+from moldau.streams.execution.changes import RowChanges, change_columns
 from moldau.streams.state import row_index, row_pages
 from moldau.streams.state.formats.metadata_format import metadata_prefixes
 from moldau.streams.state.keyed_store import KeyedStore

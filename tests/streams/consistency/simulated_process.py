@@ -16,10 +16,10 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.memory_storage import record_columns
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import StreamEngine
-from moldau.streams.engine.error_handling import OffsetCallback
-from moldau.streams.engine.stream_time import EngineClock
-from moldau.streams.engine.user_loop import UserLoop
-from moldau.streams.engine.work_budget import WORK_S, WorkBudget
+from moldau.streams.execution.error_handling import OffsetCallback
+from moldau.streams.execution.stream_time import EngineClock
+from moldau.streams.execution.user_loop import UserLoop
+from moldau.streams.execution.work_budget import WORK_S, WorkBudget
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 from moldau.streams.testing import DriverRecord

@@ -10,7 +10,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, StateMismatch, TestDriver, col
-from moldau.streams.aggregation.column_layout import CellOrder, ColumnLayout
+from moldau.streams.dsl.column_layout import CellOrder, ColumnLayout
 from moldau.streams.editing.editor import OnEdit, ProgramEditor
 from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.storage import TopicExtent

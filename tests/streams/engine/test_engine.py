@@ -132,7 +132,7 @@ def fold(sizes: list[int]) -> tuple[int, int, int]:
 
 
 def test_operators_handle_few_rows_in_a_commit_while_memory_is_tight(monkeypatch):
-    monkeypatch.setattr("moldau.streams.engine.work_budget._TIGHT_ROWS", 10)
+    monkeypatch.setattr("moldau.streams.execution.work_budget._TIGHT_ROWS", 10)
     commit, calls = StreamEngine.commit, []
 
     def counted(engine, now_ms):

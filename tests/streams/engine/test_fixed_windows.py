@@ -8,9 +8,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, calendar, count, hopping, sum, tumbling
-from moldau.streams.aggregation.partial import window_view
-from moldau.streams.state import ordered_groups
-from moldau.streams.state.aggregate_store import AggregateView
+from moldau.streams.aggregation.partial import ordered_groups, window_view
+from moldau.streams.aggregation.partial.aggregate_store import AggregateView
 from tests.support.scale import seed_range, slow_after_first
 
 NOW = 1_700_000_000_000

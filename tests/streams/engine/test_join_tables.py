@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, count, max, sum, tumbling
+from moldau.streams.aggregation.partial.internal_formats import JoinRecord, encode_join_record
 from moldau.streams.state.formats import table_copy_format
-from moldau.streams.state.formats.internal_formats import JoinRecord, encode_join_record
 from tests.support.scale import seed_range
 
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 from datetime import timedelta
 
 from moldau.streams import App, count
+from moldau.streams.aggregation.partial.internal_formats import SourceTimes
 from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.windows import tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.repartition import StreamTimeBroadcaster
-from moldau.streams.engine.stream_time import EngineClock, TimeProgress
-from moldau.streams.state.formats.internal_formats import SourceTimes
+from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.size_limit import SizeLimit
+from moldau.streams.state.time_progress import TimeProgress
 
 SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
 

@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, count, tumbling
+from moldau.streams.aggregation.partial.internal_formats import SourceTimes
 from moldau.streams.columnar.records import from_lists
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.repartition import idle_step_ms
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import WriteFailed
-from moldau.streams.state.formats.internal_formats import SourceTimes
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class Row(msgspec.Struct):

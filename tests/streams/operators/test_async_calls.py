@@ -11,7 +11,7 @@ from datetime import timedelta
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver
-from moldau.streams.engine.user_loop import UserLoop
+from moldau.streams.execution.user_loop import UserLoop
 
 
 def values(driver, topic="out"):

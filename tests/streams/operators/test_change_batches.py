@@ -19,7 +19,7 @@ from moldau.streams.aggregation.elements import canonical_json, has_canonical_js
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine import operator_services
-from moldau.streams.engine.work_budget import WorkBudget
+from moldau.streams.execution.work_budget import WorkBudget
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.state.keyed_store import KeyedStore
 from tests.support.scale import seed_range

@@ -12,7 +12,7 @@ import pytest
 from moldau.streams import App, TestDriver, col, count
 from moldau.streams import max as highest
 from moldau.streams import sum as total
-from moldau.streams.engine.work_budget import WorkBudget
+from moldau.streams.execution.work_budget import WorkBudget
 from tests.support.scale import only_in_prove, seed_range, slow_after_first
 
 BEGIN = 1_600_000_000_000
@@ -132,7 +132,7 @@ def test_a_lookup_equals_the_steps_on_the_rows_of_its_time(chain, seed, monkeypa
     build, model = CHAINS[chain]
     partitions = (2, 3, 1)[seed % 3]
     if seed % 2:  # each commit does only a part of the work
-        monkeypatch.setattr("moldau.streams.engine.work_budget._TIGHT_ROWS", 23)
+        monkeypatch.setattr("moldau.streams.execution.work_budget._TIGHT_ROWS", 23)
         begin = WorkBudget.begin
         monkeypatch.setattr(WorkBudget, "begin", lambda self, is_tight: begin(self, is_tight=True))
     driver = TestDriver(program(build), partitions=partitions)

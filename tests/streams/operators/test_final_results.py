@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, count, session, sliding, sum, tumbling
+from moldau.streams.execution.operator import Sender
 from moldau.streams.operators import final_results
-from moldau.streams.operators.operator import Sender
 
 NOW = 1_700_000_000_000
 TEN = timedelta(seconds=10)

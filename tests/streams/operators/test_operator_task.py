@@ -15,8 +15,8 @@ from moldau.streams.columnar.batch import KEY, TIME
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, add_operator
+from moldau.streams.execution.operator import GROUP_KEY, VALUE
 from moldau.streams.operators.factory import OPERATORS
-from moldau.streams.operators.operator import GROUP_KEY, VALUE
 from moldau.streams.state.keyed_store import key_time, time_key
 from tests.support.scale import prove_after_first
 from tests.support.separate_tasks import SeparateTasksDriver

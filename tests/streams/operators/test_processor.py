@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from moldau.streams import App, Context, StateMismatch, TaskFailed, TestDriver, tumbling
-from moldau.streams.engine.work_budget import WORK_S, WorkBudget
+from moldau.streams.execution.work_budget import WORK_S, WorkBudget
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, ProcessorStates
 

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.streams import App, TestDriver, collect, count, count_distinct, quantile, session, sliding
 from moldau.streams.aggregation.session_sliding import base, long_sessions, timelines
-from moldau.streams.engine import work_budget
+from moldau.streams.execution import work_budget
 from tests.support.scale import seed_range
 
 NOW = 1_700_000_000_000

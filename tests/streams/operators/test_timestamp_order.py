@@ -9,8 +9,8 @@ import pytest
 
 from moldau.streams import App, TestDriver, tumbling
 from moldau.streams import count as count_rows
-from moldau.streams.engine.work_budget import WorkBudget
-from moldau.streams.operators.operator import VALUE
+from moldau.streams.execution.operator import VALUE
+from moldau.streams.execution.work_budget import WorkBudget
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes
 from tests.support.scale import seed_range
 

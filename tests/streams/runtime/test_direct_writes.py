@@ -23,8 +23,8 @@ from moldau.client.producer.direct_producer import DirectProducer
 from moldau.core.protocol.batch import Record, RecordBatch
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.streams.columnar.binary import as_spans
-from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.errors import WriteFailed
+from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.runtime.direct_writes import RESUME_COMMITS_MIN, small_transaction_bytes
 from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout

@@ -10,7 +10,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 from moldau.streams import App
-from moldau.streams.engine.user_loop import UserLoop
+from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.runtime.internal_topics import require_inputs
 from moldau.streams.runtime.output_topics import prepare_outputs
 from moldau.streams.runtime.worker import StreamWorker

@@ -1,9 +1,9 @@
 """The time up to which a source partition has been read, and the messages that carry it."""
 
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.aggregation.partial.internal_formats import SourceTimes, encode_time
 from moldau.streams.runtime.read_times import ReadTimes
-from moldau.streams.state.formats.internal_formats import SourceTimes, encode_time
 from moldau.streams.state.formats.shuffle_format import decode_message
+from moldau.streams.state.time_progress import TimeProgress
 
 PLACE = ("sales", 0)
 

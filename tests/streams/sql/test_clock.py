@@ -8,7 +8,8 @@ import pytest
 
 from moldau.streams import App, TestDriver
 from moldau.streams.editing.errors import HistoryMissing
-from moldau.streams.engine import operator_services, operator_task, work_budget
+from moldau.streams.engine import operator_services, operator_task
+from moldau.streams.execution import work_budget
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 from tests.streams.editing.interruptions import expired
 from tests.support.sql_views import current_rows

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, col, count, tumbling
-from moldau.streams.state.formats.internal_formats import TIMES_KEY
+from moldau.streams.aggregation.partial.internal_formats import TIMES_KEY
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
 from moldau.streams.testing import DriverRecord
 from tests.support.scale import seed_range, slow_after_first

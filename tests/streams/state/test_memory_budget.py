@@ -11,11 +11,11 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.streams import App, count
+from moldau.streams.aggregation.partial.layered_frame import LayeredFrame
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime import feeder, session
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker

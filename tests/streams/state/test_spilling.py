@@ -17,12 +17,13 @@ import pytest
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.files import OsFiles
 from moldau.streams import App, Context, TestDriver, count, hopping, sum
+from moldau.streams.aggregation.partial import ordered_groups
+from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import SpillCorrupt, SpillFailed, StoreClosed
 from moldau.streams.runtime.state_restorer import RestoreDisplay, RestoreInterrupted
-from moldau.streams.state import ordered_groups, state_dir
-from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.state import state_dir
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.keyed_store import KeyedStore

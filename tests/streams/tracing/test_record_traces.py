@@ -25,7 +25,7 @@ from moldau.streams import (
     tumbling,
 )
 from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.tracing.memory import TraceMemory
 from tests.support.traces import Recording, current_request, linked, request_headers
 

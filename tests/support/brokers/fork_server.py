@@ -88,7 +88,7 @@ def _preload() -> None:
     handlers = pkgutil.walk_packages(import_module(HANDLERS).__path__, f"{HANDLERS}.")
     for name in (*PRELOADED, *(module.name for module in handlers)):
         import_module(name)
-    import_module("moldau.core.server.config.node_config").options()  # builds the cached tables of settings
+    import_module("moldau.core.config.node_config").options()  # builds the cached tables of settings
     gc.freeze()  # otherwise, each fork's first collection would copy all pages
     gc.enable()
 

@@ -16,9 +16,9 @@ from typing import Self, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, OsFiles
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.server.broker import BrokerServer
-from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.node.environment import NodeEnvironment
+from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.process.runner import loop_factory
 from tests.support.wire.connection import Wire
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from moldau.core.server.config.sasl_config import is_secret
+from moldau.core.config.sasl_config import is_secret
 from tests.support.brokers.fork_server import Fork, ForkServer
 from tests.support.brokers.process import BrokerProcess
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from unittest.mock import patch
 
-from moldau.core.server.config.node_config import NodeConfig
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.server.process import runner
 from tests.support.brokers.process import START_S, StartFailed
 from tests.support.brokers.threaded_broker import ThreadedBroker

@@ -20,17 +20,17 @@ import msgspec
 from moldau.core.base.decoding import prepared
 from moldau.core.base.executors import DoneCallback, Executor
 from moldau.core.base.log_format import MOLDAU_LOGGER, ConsoleFormatter
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
 from moldau.core.log.remote.object_store import RemoteError
 from moldau.core.server.broker import BrokerServer
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
+from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.monitoring.control_socket import ControlSocket
-from moldau.core.server.node.environment import NodeEnvironment
 from moldau.core.server.process.runner import loop_factory
-from moldau.core.server.remote.open_bucket import open_bucket
 from moldau.core.server.subprocesses.remote_child import RateLimit
 from moldau.core.server.subprocesses.remote_messages import FAILURES, Request, line_of
+from moldau.core.services.tiering.open_bucket import open_bucket
 from tests.support.brokers.cluster import NODES, Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import START_S, StartFailed

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from moldau.cli.common.platform_file import parse_platform, read_document
 from moldau.cli.platform import log_output, resources, watch
 from moldau.cli.platform.parts import part_process
-from moldau.cli.platform.platform_file import parse_platform, read_document
 from moldau.cli.platform.platform_run import PlatformRun
 from moldau.cli.platform.ports import PortReservations
 from moldau.cli.platform.state_dir import StateDirectory

@@ -17,7 +17,7 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.connect.runtime.api.rest import RestApi as ConnectApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest.auth import allow_all
 from moldau.registry.rest.routes import RegistryRestApi

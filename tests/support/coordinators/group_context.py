@@ -7,10 +7,10 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import BrokerConfig
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
-from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.dispatch.context import RequestContext
 from tests.support.coordinators.classic_groups import Groups
 from tests.support.metadata.images import with_topics

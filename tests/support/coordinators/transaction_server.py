@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import BrokerConfig
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
@@ -23,11 +24,10 @@ from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.batch import CONTROL, RecordBatch
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica_manager import ReplicaManager
-from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
-from moldau.core.server.transactions.partition_verification import PartitionVerifier
-from moldau.core.server.transactions.producer_ids import ProducerIdManager
+from moldau.core.services.transactions.marker_writer import TxnMarkerWriter
+from moldau.core.services.transactions.partition_verification import PartitionVerifier
+from moldau.core.services.transactions.producer_ids import ProducerIdManager
 from tests.support.log.log_rig import LogRig
 from tests.support.metadata.images import EMPTY, with_topics
 

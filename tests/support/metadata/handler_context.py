@@ -6,10 +6,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import BrokerConfig
+from moldau.core.config.node_config import options
 from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.protocol.api_spec import ListenerKind
-from moldau.core.server.config.broker_config import BrokerConfig
-from moldau.core.server.config.node_config import options
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from tests.support.metadata.images import registration

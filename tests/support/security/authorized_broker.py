@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.protocol.messages import create_acls, delete_acls
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.wire.connection import Wire
 

@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from moldau.client.oidc.model import OidcSettings
 from moldau.client.oidc.provider import IdentityProvider
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.security.token_issuer import AUDIENCE, HOUR_S, claims, key_set, token
 
 CLIENT_ID = "moldau"

@@ -7,8 +7,8 @@ import tempfile
 from contextlib import suppress
 from functools import cache
 
-from moldau.core.server.config.tls_config import tls_settings
-from moldau.core.server.network.tls_context import make_context
+from moldau.core.config.tls_config import tls_settings
+from moldau.core.server.authentication.tls_context import make_context
 from moldau.security.tls.certificates import KeyAndCertificate
 from tests.support.security.certificates import OURS, authority, issued
 

@@ -32,7 +32,7 @@ from moldau.core.protocol.messages.broker_registration import BrokerRegistration
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord
 from moldau.core.replication.partition import Partition
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.images import EMPTY, replayed, transition_records, with_topics
 from tests.support.simulation.replica_simulation import LISTENER, TOPIC, Node, Simulation

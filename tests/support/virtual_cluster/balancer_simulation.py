@@ -32,7 +32,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from moldau.core.server.balancer.load_reporter import DELETION_SLACK_MS
+from moldau.core.services.balancer.load_reporter import DELETION_SLACK_MS
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.virtual_cluster.balance_rules import (
     CLOCK_ERROR_MS,

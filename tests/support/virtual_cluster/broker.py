@@ -13,19 +13,19 @@ from typing import Any
 
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import ListenerAddress
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.net.node_client import NodeAddress, RequestOutcome
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.balancer.plan_job import run_job
 from moldau.core.server.broker import BrokerServer
-from moldau.core.server.config.broker_config import ListenerAddress
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
+from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
+from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.network.connections import ConnectionManager
-from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
-from moldau.core.server.node.environment import NodeEnvironment
+from moldau.core.services.balancer.plan_job import run_job
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.fast_path_requests import as_read
 from tests.support.virtual_cluster.network import Network

@@ -18,28 +18,14 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
-from enum import StrEnum
 from typing import TypeVar
 
 import msgspec
 
+from moldau.cli.common.platform_file import PartKind
 from moldau.core.base.decoding import prepared
 
 M = TypeVar("M", bound=msgspec.Struct)
-
-
-class PartKind(StrEnum):
-    """The kinds of process that `moldau up` runs. The values are the section names in the platform file."""
-
-    BROKER = "broker"
-    REGISTRY = "registry"
-    CONNECT = "connect"
-    STREAMS = "streams"
-    PROJECTIONS = "projections"
-    SUBSCRIPTIONS = "subscriptions"
-    CONSOLE = "console"
-    SQL = "sql"
-    SERVICES = "services"
 
 
 FRONT_ENDS = (PartKind.CONSOLE, PartKind.SQL)  # the parts that only serve users; --once does not start them

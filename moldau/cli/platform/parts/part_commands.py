@@ -27,10 +27,11 @@ import msgspec
 from moldau.cli import main as command_line
 from moldau.cli.common.data_dir import check_data_dir
 from moldau.cli.common.errors import describe_error
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.common.sql_files import is_sql_file, read_script
 from moldau.cli.platform.parts.captured_topics import captured_topics
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, program_of, split_list
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, program_of, split_list
 from moldau.cli.platform.parts.service_code import service_files
-from moldau.cli.sql.files import is_sql_file, read_script
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.command_messages import set_message_format
@@ -101,8 +102,8 @@ def _blaming(key: str) -> Iterator[None]:
 def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     """Check the [broker] section. Return the result, and a function that runs the broker."""
     from moldau.cli.broker.serve import DEVELOPMENT
-    from moldau.core.server.config.node_config import config_warnings, options, parse_node_config
-    from moldau.core.server.config.sources import RawSetting, load
+    from moldau.core.config.node_config import config_warnings, options, parse_node_config
+    from moldau.core.config.sources import RawSetting, load
     from moldau.core.server.process import runner
 
     values = dict(spec.values)
@@ -426,7 +427,7 @@ def _flags(
         elif key not in taken and ("." in key or free_keys):
             settings[key] = text
         elif key not in taken:
-            from moldau.cli.platform.platform_file import unknown_key
+            from moldau.cli.common.platform_file import unknown_key
 
             raise _SectionProblems(f"{spec.name}.{key}: {unknown_key(key, sorted({'listener', *taken, *keys}))}")
     flags = []

@@ -16,7 +16,8 @@ import time
 
 from msgspec.structs import replace
 
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
+from moldau.cli.common.platform_file import PartKind
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, decode, encode
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.core.base.file_descriptors import raise_low_open_files_limit
 

@@ -22,8 +22,9 @@ from pathlib import Path
 import msgspec
 
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
+from moldau.cli.common.platform_file import PartKind
 from moldau.cli.common.readiness import PROBLEM, WAITING
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, decode, encode
 from moldau.core.base.supervision import ChildProcess
 from moldau.worker.command_messages import as_plain_lines
 

@@ -11,11 +11,11 @@ import time
 from collections.abc import Awaitable, Callable
 from enum import StrEnum
 
+from moldau.cli.common.platform_file import PartKind, SupervisorConfig
 from moldau.cli.common.readiness import INTERRUPTED, SOURCES_STOPPED, STARTING
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.service_ports import GUESS_TIMEOUT_S, guess_listener, is_listening
-from moldau.cli.platform.platform_file import SupervisorConfig
 from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 
 _RESTARTS_BEFORE_READY = 3

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.options import LONG_MAX
+from moldau.core.config.cluster_config import inter_broker_listener
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.metadata.image.verbatim_records import registered_controllers
 from moldau.core.net.network_client import NetworkClient
 from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
@@ -27,8 +29,6 @@ from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 from moldau.core.server.authentication.inter_node_login import inter_node_logins
 from moldau.core.server.cluster.metadata_replica import known_nodes
-from moldau.core.server.config.cluster_config import inter_broker_listener
-from moldau.core.server.config.node_config import NodeConfig
 
 TIMEOUT_MS = 5000
 _ANYONE = ReplicaKey(NO_NODE, ZERO_UUID)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
+from moldau.core.config.cluster_config import BOOTSTRAP, VOTERS
 from moldau.core.metadata.partitions.log_comparison import WAIT_CONFIG
 from moldau.core.metadata.partitions.partition_change import reports_log_ends
 from moldau.core.metadata.quorum_recovery import complete_replicas
 from moldau.core.offline.quorum_recovery.probe import Peer, PeerState
 from moldau.core.offline.quorum_recovery.stored_log import StoredLog
 from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey
-from moldau.core.server.config.cluster_config import BOOTSTRAP, VOTERS
 
 
 def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | None:

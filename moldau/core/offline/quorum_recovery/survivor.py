@@ -16,6 +16,8 @@ from contextlib import contextmanager
 
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.files import Files
+from moldau.core.config.broker_config import CONTROLLER
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.log.file_names import METADATA_TOPIC, stray_directory
 from moldau.core.log.log_dirs.startup import DirectoryInUse, lock_directory, read_meta
 from moldau.core.metadata import loader, record_serde
@@ -31,10 +33,8 @@ from moldau.core.quorum.recovery import (
     recovered_between,
 )
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet
+from moldau.core.server.cluster.log_directories import log_dir_paths
 from moldau.core.server.cluster.metadata_replica import known_nodes
-from moldau.core.server.config.broker_config import CONTROLLER
-from moldau.core.server.config.node_config import NodeConfig
-from moldau.core.server.node.log_directories import log_dir_paths
 
 
 @contextmanager

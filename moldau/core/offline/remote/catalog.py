@@ -14,6 +14,7 @@ from functools import partial
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.files import OsFiles
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.log.remote.bucket import Bucket, takeover_hint
 from moldau.core.log.remote.config import URL, RemoteConfig
 from moldau.core.log.remote.manifest import (
@@ -29,8 +30,7 @@ from moldau.core.log.remote.manifest import (
 )
 from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.server.cluster.join_state import read_joined
-from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.remote.open_bucket import open_bucket
+from moldau.core.services.tiering.open_bucket import open_bucket
 
 # Used to detect an implausible partition count. A manifest counts as damaged if more than this many of its topic's
 # partitions are missing.

@@ -1,1 +1,1 @@
-"""Turns requests and logins into audit events and writes them out. Adds no cost while the audit log is disabled."""
+"""Turns requests into audit events and writes them out. Adds no cost while the audit log is disabled."""

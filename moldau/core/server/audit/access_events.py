@@ -10,7 +10,7 @@ from __future__ import annotations
 from copy import copy
 
 from moldau.core.base.java_regex import compile_java
-from moldau.core.server.audit.login_events import peer_fields
+from moldau.core.server.dispatch.logins.login_events import peer_fields
 from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
 from moldau.security.audit.config import DAY_MS, AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue

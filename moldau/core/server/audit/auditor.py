@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
 from moldau.core.base.pending import Pending
+from moldau.core.config.broker_config import BROKER
 from moldau.core.server.audit.access_events import AccessEvents
 from moldau.core.server.audit.audit_topic import AuditTopic
 from moldau.core.server.audit.move_events import move_event
 from moldau.core.server.audit.request_events import install_audit
-from moldau.core.server.config.broker_config import BROKER
 from moldau.security.audit.config import ALL
 from moldau.security.audit.event_queue import AuditEventQueue
 from moldau.security.audit.events import AuditEventFactory, AuditEventType
@@ -28,7 +28,7 @@ from moldau.security.audit.journal import AuditFileEnd, AuditJournal, AuditWrite
 if TYPE_CHECKING:
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.services import BrokerServices
-    from moldau.core.server.node.environment import NodeEnvironment
+    from moldau.core.server.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.audit")
 

@@ -6,8 +6,8 @@ from collections.abc import Container
 from typing import Any
 
 from moldau.core.metadata.image.metadata_image import LastMove
-from moldau.core.server.balancer.moves import MoveEvent, Place
-from moldau.core.server.balancer.report import goal_name
+from moldau.core.services.balancer.moves import MoveEvent, Place
+from moldau.core.services.balancer.report import goal_name
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 

@@ -9,14 +9,14 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.api_spec import ApiSpec
-from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
 from moldau.core.server.audit.request_tenants import tenants_named
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler, decodes_like
 from moldau.core.server.dispatch.context import Denial, RequestContext
+from moldau.core.server.dispatch.counters import error_fields
 from moldau.core.server.dispatch.error_responses import error_response
-from moldau.core.server.metrics.counters import error_fields
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.dispatch.logins.login_events import peer_fields
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.acl_text import word
 from moldau.security.audit.config import ALL, OFF, AuditConfig

@@ -13,6 +13,7 @@ from typing import Any
 
 from moldau.core.base.ids import ZERO_UUID, uuid_text
 from moldau.core.base.options import Option, table
+from moldau.core.config.node_config import options
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.resource_configs import group_options
@@ -20,7 +21,6 @@ from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.messages.incremental_alter_configs import AlterConfigsResource
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, PROMOTED, STOPPING, MirrorConfig
 from moldau.core.protocol.schema import FieldSpec, schema_of
-from moldau.core.server.config.node_config import options
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import word
 from moldau.security.tenants import settings as tenant_settings

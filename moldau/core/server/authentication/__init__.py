@@ -1,1 +1,1 @@
-"""SASL logins, OAuth token validation, delegation tokens, and this node's own credentials."""
+"""Credentials: OAuth token validation, delegation tokens, failed logins, TLS contexts and this node's own login."""

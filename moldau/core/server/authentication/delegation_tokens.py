@@ -9,14 +9,13 @@ from __future__ import annotations
 import base64
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import Refusal
 from moldau.core.base.executors import Executor
-from moldau.core.base.options import MS_PER_DAY, MS_PER_HOUR, option
 from moldau.core.base.pending import Pending
+from moldau.core.config.token_config import DelegationTokenOptions
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.decision import Decision
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -34,38 +33,6 @@ from moldau.security.sasl.scram import (
 )
 
 CACHED_MAX = 10_000
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DelegationTokenOptions:
-    """The settings for delegation tokens, which are disabled without a secret key."""
-
-    secret: str = option(
-        "delegation.token.secret.key",
-        "",
-        nullable=True,
-        secret=True,
-        doc="The secret from which the secrets of delegation tokens are derived. Without it delegation tokens are "
-        "disabled.",
-    )
-    lifetime_max_ms: int = option(
-        "delegation.token.max.lifetime.ms",
-        7 * MS_PER_DAY,
-        at_least=1,
-        doc="The maximum lifetime of a delegation token, including renewals.",
-    )
-    renewal_ms: int = option(
-        "delegation.token.expiry.time.ms",
-        MS_PER_DAY,
-        at_least=1,
-        doc="The time after which a delegation token expires if it is not renewed.",
-    )
-    check_interval_ms: int = option(
-        "delegation.token.expiry.check.interval.ms",
-        MS_PER_HOUR,
-        at_least=1,
-        doc="How often expired delegation tokens are removed.",
-    )
 
 
 class DelegationTokenManager:

@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.metadata.security.scram import ScramLogin
-from moldau.core.net.network_client import NodeLogin
-from moldau.core.server.config.broker_config import SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
-from moldau.core.server.config.cluster_config import (
+from moldau.core.config.broker_config import SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
+from moldau.core.config.cluster_config import (
     ClusterConfig,
     controller_listener,
     inter_broker_listener,
     is_multi_node,
 )
-from moldau.core.server.config.sasl_config import SCRAM
-from moldau.core.server.config.tls_config import LISTENER_PREFIX, client_tls_settings
-from moldau.core.server.network.tls_context import make_client_context
+from moldau.core.config.sasl_config import SCRAM
+from moldau.core.config.tls_config import LISTENER_PREFIX, client_tls_settings
+from moldau.core.metadata.security.scram import ScramLogin
+from moldau.core.net.network_client import NodeLogin
+from moldau.core.server.authentication.tls_context import make_client_context
 from moldau.security.sasl.jaas import jaas_options
 from moldau.security.sasl.sasl_client import MECHANISMS
 

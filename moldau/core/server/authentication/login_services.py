@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor
+from moldau.core.config.cluster_config import controller_listener
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import scram
 from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
 from moldau.core.server.authentication.inter_node_login import node_principals, scram_logins
-from moldau.core.server.config.cluster_config import controller_listener
-from moldau.core.server.config.node_config import NodeConfig
 from moldau.security.sasl.failed_logins import FailedLoginLimiter
 
 if TYPE_CHECKING:

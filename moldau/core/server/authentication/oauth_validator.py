@@ -21,8 +21,8 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import Executor
 from moldau.core.base.extras import install_command
 from moldau.core.base.pending import Pending, completed
+from moldau.core.config.oauth_config import OAuthListenerSettings
 from moldau.core.server.authentication.jwks import fetch_jwks
-from moldau.core.server.config.oauth_config import OAuthListenerSettings
 from moldau.security.errors import InvalidToken, UnknownSigningKey
 from moldau.security.jwt.claims import parse, validate_claims
 from moldau.security.jwt.key_refresh import KeyRefreshSchedule

@@ -1,6 +1,1 @@
-"""Enforces ACLs on requests, if an authorizer is configured.
-
-Each handler is wrapped in a guard. The guard removes the unauthorized parts of a request, passes the rest to the
-handler, and adds the authorization errors to the response. A few handlers check ACLs themselves. Fetch is one example,
-because a fetch session spans many requests.
-"""
+"""Checks a client's ACLs. The guards use these checks, as do the handlers that authorize a request themselves."""

@@ -19,10 +19,10 @@ import logging
 from collections.abc import Callable
 
 from moldau.core.base.files import Files
+from moldau.core.config.cluster_config import REJOIN
 from moldau.core.metadata.brokers.departed_brokers import LEAVE_REQUESTED
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
-from moldau.core.server.config.cluster_config import REJOIN
 
 log = logging.getLogger("moldau.server")
 

@@ -10,10 +10,10 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from moldau.core.config.cluster_config import MIRROR_KEY
+from moldau.core.config.tls_config import LISTENER_PREFIX
 from moldau.core.log.remote.config import KEY_FILE as REMOTE_KEY_FILE
 from moldau.core.log.remote.config import KEYS as REMOTE_KEYS
-from moldau.core.server.config.cluster_config import MIRROR_KEY
-from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
 PROTOCOL_MAP = "listener.security.protocol.map"
 AUDIT_DIRECTORY = "moldau.audit.dir"

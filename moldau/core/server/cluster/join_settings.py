@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.config.broker_config import WILDCARDS
+from moldau.core.config.cluster_config import BOOTSTRAP, VOTERS, parse_address
 from moldau.core.metadata.features import KRAFT_VERSION, unsupported_features
-from moldau.core.server.config.broker_config import WILDCARDS
-from moldau.core.server.config.cluster_config import BOOTSTRAP, VOTERS, parse_address
 
 HostPort = tuple[str, int]
 

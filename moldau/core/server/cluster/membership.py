@@ -11,6 +11,14 @@ from typing import TYPE_CHECKING, Any
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.config.broker_config import BROKER, CONTROLLER, WILDCARDS, security_protocol_id
+from moldau.core.config.cluster_config import (
+    advertised_controllers,
+    controller_listener,
+    default_advertised_host,
+    inter_broker_listener,
+)
+from moldau.core.config.shared_settings import is_shared
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
 from moldau.core.metadata.configs.remote_topics import broker_problem
@@ -32,25 +40,17 @@ from moldau.core.protocol.messages.broker_registration import BrokerRegistration
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.schema import schema_of
 from moldau.core.replication.leader_lease import LeaderLease, lease_duration_ms
-from moldau.core.server.authorization.guards import install_guards
 from moldau.core.server.cluster import join_state
 from moldau.core.server.cluster.broker_lifecycle import CATCH_UP_MS, BrokerLifecycleManager
 from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
 from moldau.core.server.cluster.controller_registration import ControllerRegistrationManager
 from moldau.core.server.cluster.departure import Departure
-from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS, security_protocol_id
-from moldau.core.server.config.cluster_config import (
-    advertised_controllers,
-    controller_listener,
-    default_advertised_host,
-    inter_broker_listener,
-)
-from moldau.core.server.config.shared_settings import is_shared
+from moldau.core.server.cluster.log_directories import log_dir_paths
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.environment import NodeEnvironment, wait_for_pending
+from moldau.core.server.guards.installation import install_guards
 from moldau.core.server.network.connections import ConnectionManager
-from moldau.core.server.node.environment import NodeEnvironment, wait_for_pending
-from moldau.core.server.node.log_directories import log_dir_paths
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:

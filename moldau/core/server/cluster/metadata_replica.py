@@ -4,6 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from moldau.core.config.cluster_config import (
+    BOOTSTRAP,
+    advertised_controllers,
+    controller_listener,
+    parse_address,
+    parse_voters,
+)
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
@@ -18,16 +26,8 @@ from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes
 from moldau.core.quorum.raft_messages import METADATA_TOPIC_ID
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
-from moldau.core.server.config.cluster_config import (
-    BOOTSTRAP,
-    advertised_controllers,
-    controller_listener,
-    parse_address,
-    parse_voters,
-)
-from moldau.core.server.config.node_config import NodeConfig
-from moldau.core.server.mirror.login_cipher import LoginCipher
-from moldau.core.server.node.environment import NodeEnvironment
+from moldau.core.server.environment import NodeEnvironment
+from moldau.core.services.mirror.login_cipher import LoginCipher
 
 CHOICE_BYTES = 8  # the number of random bytes used to pick each timeout jitter
 

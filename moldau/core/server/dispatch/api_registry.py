@@ -18,7 +18,7 @@ from moldau.core.protocol.api_spec import ApiSpec, ListenerKind
 from moldau.core.protocol.decoder_generator import Decoder
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server import handlers
-from moldau.core.server.metrics.counters import FetchCounters, ResponseCounters, ShareFetchCounters, timing
+from moldau.core.server.dispatch.counters import FetchCounters, ResponseCounters, ShareFetchCounters, timing
 
 Handler = Callable[[Any, Any, int], Any]
 HandlerWrapper = Callable[[Handler], Handler]

@@ -21,13 +21,13 @@ from moldau.core.server.quotas.client_quotas import (
 from moldau.core.server.tenant_limits.mutations import TenantMutationQuota
 
 if TYPE_CHECKING:
+    from moldau.core.config.broker_config import BrokerConfig
     from moldau.core.coordinators.group.coordinator import GroupCoordinator
     from moldau.core.metadata.configs.config_view import ConfigView
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.replication.idle_partitions import IdlePartitions
     from moldau.core.replication.replica_manager import ReplicaManager
-    from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator
-    from moldau.core.server.config.broker_config import BrokerConfig
+    from moldau.core.server.dispatch.logins.sasl_authenticator import SaslAuthenticator
     from moldau.security.acl import Authorizer
 
 # A denied access: operation, resource type, resource name.

@@ -30,10 +30,10 @@ from moldau.core.protocol.framing import (
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
-from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
+from moldau.core.server.dispatch.logins.deleted_tenants import leftover_problem
 
 log = logging.getLogger("moldau.server")
 

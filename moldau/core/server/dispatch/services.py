@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
     from moldau.core.base.clock import Clock
     from moldau.core.base.executors import Executor
+    from moldau.core.config.broker_config import BrokerConfig, ListenerAddress
     from moldau.core.coordinators.group.coordinator import GroupCoordinator
     from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
     from moldau.core.metadata.configs.config_view import ConfigView
@@ -26,20 +27,19 @@ if TYPE_CHECKING:
     from moldau.core.replication.fetch_sessions import FetchSessionCache
     from moldau.core.replication.replica_manager import ReplicaManager
     from moldau.core.server.authentication.login_services import LoginServices
-    from moldau.core.server.balancer.balancer import Balancer
-    from moldau.core.server.balancer.load_reporter import LoadReporter
-    from moldau.core.server.config.broker_config import BrokerConfig, ListenerAddress
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
-    from moldau.core.server.monitoring.mirror_status import MirrorReports
-    from moldau.core.server.monitoring.remote_status import RemoteStatus
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-    from moldau.core.server.share.services import ShareServices
     from moldau.core.server.tenant_limits.account import TenantAccount
     from moldau.core.server.tenant_limits.limiter import TenantLimiter
-    from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
-    from moldau.core.server.transactions.partition_verification import PartitionVerifier
-    from moldau.core.server.transactions.producer_ids import ProducerIdManager
+    from moldau.core.services.balancer.balancer import Balancer
+    from moldau.core.services.balancer.load_reporter import LoadReporter
+    from moldau.core.services.mirror.status import MirrorReports
+    from moldau.core.services.share.services import ShareServices
+    from moldau.core.services.tiering.status import RemoteStatus
+    from moldau.core.services.transactions.marker_writer import TxnMarkerWriter
+    from moldau.core.services.transactions.partition_verification import PartitionVerifier
+    from moldau.core.services.transactions.producer_ids import ProducerIdManager
     from moldau.security.acl import Authorizer
     from moldau.security.audit.event_queue import AuditEventQueue
 

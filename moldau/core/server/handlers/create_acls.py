@@ -14,8 +14,8 @@ from moldau.core.metadata.security.acls import CreateAclOutcome
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, has_no_unknown
-from moldau.core.server.network.session import CloseConnection
 from moldau.security.acl import AclBinding
 
 

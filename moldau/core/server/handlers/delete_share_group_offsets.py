@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.delete_share_group_offsets import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.share_requests import group_problem
-from moldau.core.server.share.group_state import Results, by_topic
+from moldau.core.services.share.group_state import Results, by_topic
 
 _NO_STATE = Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no offset information to delete.")
 

@@ -30,7 +30,7 @@ from moldau.core.protocol.messages.describe_log_dirs import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.monitoring.remote_status import read_problem
+from moldau.core.services.tiering.status import read_problem
 
 log = logging.getLogger("moldau.server")
 

@@ -29,8 +29,8 @@ from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchReq
 from moldau.core.replication.fetch_sessions import FINAL_EPOCH, FULL_EPOCH, NO_SESSION
 from moldau.core.server.dispatch.api_registry import decodes_with, handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.counting_fetch import fetch_for_counting
-from moldau.core.server.handlers.common.fetch_reader import (
+from moldau.core.server.fetch.counting_fetch import fetch_for_counting
+from moldau.core.server.fetch.fetch_reader import (
     READ_COMMITTED,
     TOPIC_IDS_SINCE,
     DelayedFetch,
@@ -38,9 +38,9 @@ from moldau.core.server.handlers.common.fetch_reader import (
     deduplicate_partitions,
     partition_error,
 )
-from moldau.core.server.handlers.common.follower_fetch import try_follower_fast_path
-from moldau.core.server.handlers.common.incremental_fetch import fetch_in_session, open_session
-from moldau.core.server.handlers.common.stream_fetch import fetch_streams
+from moldau.core.server.fetch.follower_fetch import try_follower_fast_path
+from moldau.core.server.fetch.incremental_fetch import fetch_in_session, open_session
+from moldau.core.server.fetch.stream_fetch import fetch_streams
 
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 

@@ -15,9 +15,9 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
-from moldau.core.server.balancer.report import balancer_status
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.services.balancer.report import balancer_status
 
 PLAN_WAIT_S = 3
 

@@ -63,8 +63,8 @@ from moldau.core.replication.delayed_operations import (
 from moldau.core.replication.partition import Partition
 from moldau.core.server.dispatch.api_registry import decodes_with, handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
-from moldau.core.server.transactions.partition_verification import (
+from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
+from moldau.core.services.transactions.partition_verification import (
     AppendOutcome,
     TransactionalAppend,
     VerificationFailure,

@@ -10,9 +10,9 @@ import logging
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
-from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator, SaslOutcome
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.logins.sasl_authenticator import SaslAuthenticator, SaslOutcome
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 
 AFTERWARDS = "SaslAuthenticate request received after successful authentication"

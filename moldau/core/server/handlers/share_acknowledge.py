@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.share_acknowledge import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.share_requests import acknowledge, check_member, fill_response
-from moldau.core.server.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
+from moldau.core.services.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 
 
 @handles(ShareAcknowledgeRequest)

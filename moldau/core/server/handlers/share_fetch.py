@@ -25,9 +25,9 @@ from moldau.core.protocol.messages.share_fetch import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.share_requests import acknowledge, check_member, fill_response, led_partition
-from moldau.core.server.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
-from moldau.core.server.share.share_partition import SharePartition
-from moldau.core.server.tenant_limits.share_sessions import admits_share_session
+from moldau.core.server.handlers.common.share_sessions import admits_share_session
+from moldau.core.services.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
+from moldau.core.services.share.share_partition import SharePartition
 
 RECORD_LIMIT = 1  # Kafka's ShareAcquireMode
 # A session may name this many unknown partitions, because a client can learn of a partition before this broker does.

@@ -26,7 +26,7 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.coordinators import to_response
 from moldau.core.server.handlers.offset_commit import take_topic
-from moldau.core.server.transactions.add_partitions import ended_since
+from moldau.core.services.transactions.add_partitions import ended_since
 
 ABORTABLE_SINCE = 4
 ADDS_SINCE = 5

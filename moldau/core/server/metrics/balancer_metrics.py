@@ -10,10 +10,10 @@ from typing import get_args
 
 from moldau.core.base.prometheus import Metric
 from moldau.core.placement.status import BalancerState
-from moldau.core.server.balancer.balancer import Balancer, Findings
-from moldau.core.server.balancer.moves import bytes_left
-from moldau.core.server.balancer.report import current_state
 from moldau.core.server.metrics import definitions as names
+from moldau.core.services.balancer.balancer import Balancer, Findings
+from moldau.core.services.balancer.moves import bytes_left
+from moldau.core.services.balancer.report import current_state
 
 
 def pieces(balancer: Balancer) -> Iterator[str]:

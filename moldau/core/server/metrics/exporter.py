@@ -20,6 +20,7 @@ from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage,
 from moldau.core.quorum.raft import RaftRole
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.partition import Partition
+from moldau.core.server.dispatch.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics import (
     balancer_metrics,
     disk_metrics,
@@ -31,14 +32,12 @@ from moldau.core.server.metrics import (
     tls_metrics,
 )
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
-from moldau.core.server.metrics.families import family
+from moldau.core.server.metrics.families import BodyPiece, family
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.late_transactions import LateTransactions
 from moldau.core.server.metrics.leader_offsets import EARLIEST, LATEST, LeaderOffsets
 from moldau.core.server.metrics.mirror_metrics import MirrorMetrics
 from moldau.core.server.metrics.share_metrics import ShareMetrics
-from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import CLUSTER_NAME, AclResourceType
 from moldau.security.tenants.tenant import tenant_of_principal
 

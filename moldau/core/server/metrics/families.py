@@ -6,9 +6,13 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from moldau.core.base.batching import batched
+from moldau.core.base.pending import Pending
 from moldau.core.base.prometheus import Metric
 
 LINES_PER_PIECE = 50
+
+# A piece of a response body. A `Pending` adds no text, and pauses the response until it completes.
+BodyPiece = str | Pending[Any]
 
 
 def family(metric: Metric, samples: Iterable[tuple[Any, ...]]) -> Iterator[str]:

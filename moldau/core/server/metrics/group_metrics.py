@@ -13,10 +13,9 @@ from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import escaped
 from moldau.core.coordinators.group.states import ClassicGroupState, ConsumerGroupState
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.families import LINES_PER_PIECE, family
+from moldau.core.server.metrics.families import LINES_PER_PIECE, BodyPiece, family
 from moldau.core.server.metrics.lag_seconds import GroupOffset, position_lines
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
-from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:

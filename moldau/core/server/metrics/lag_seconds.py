@@ -22,9 +22,8 @@ from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.families import LINES_PER_PIECE
+from moldau.core.server.metrics.families import LINES_PER_PIECE, BodyPiece
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
-from moldau.core.server.monitoring.http_server import BodyPiece
 
 LOOK_UPS_MAX = 100  # lookups per scrape; each takes well under a millisecond
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, STOPPED, WAITING, BrokerReport, PartitionReport
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.families import family
-from moldau.core.server.monitoring.mirror_status import MirrorReports
+from moldau.core.services.mirror.status import MirrorReports
 
 BY_MIRROR = (
     names.MIRROR_PROBLEMS,

@@ -9,7 +9,7 @@ from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import Metric
 from moldau.core.replication.partition import Partition
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.monitoring.remote_status import RemoteStatus, read_problem, waiting_for_upload
+from moldau.core.services.tiering.status import RemoteStatus, read_problem, waiting_for_upload
 
 PER_PIECE = 100  # replicas to examine, or lines to format, before the event loop gets to run
 BY_TOPIC = (names.REMOTE_BYTES, names.REMOTE_LAG_BYTES, names.REMOTE_LAG_SEGMENTS)

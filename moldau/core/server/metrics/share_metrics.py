@@ -18,9 +18,8 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, TYPE_NAMES, InFligh
 from moldau.core.coordinators.share.shard import ShareState
 from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.families import LINES_PER_PIECE, family
+from moldau.core.server.metrics.families import LINES_PER_PIECE, BodyPiece, family
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
-from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:

@@ -32,7 +32,7 @@ from moldau.core.log.log_dirs.backup_snapshot import BackupSnapshot
 
 if TYPE_CHECKING:
     from moldau.core.log.log_dirs.log_directory import LogDirectory
-    from moldau.core.server.share.backup_times import BackupTimes
+    from moldau.core.services.share.backup_times import BackupTimes
 
 log = logging.getLogger("moldau.server")
 

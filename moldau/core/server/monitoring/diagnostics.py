@@ -14,14 +14,14 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.options import HIDDEN
+from moldau.core.config.node_config import options
+from moldau.core.config.sasl_config import is_secret, listener_options
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
-from moldau.core.server.config.node_config import options
-from moldau.core.server.config.sasl_config import is_secret, listener_options
 
 if TYPE_CHECKING:
+    from moldau.core.config.node_config import NodeConfig
     from moldau.core.log.log_dirs.log_manager import LogManager
     from moldau.core.metadata.controller.quorum_controller import QuorumController
-    from moldau.core.server.config.node_config import NodeConfig
 
 FRAMES_MAX = 40
 TASKS_MAX = 1000

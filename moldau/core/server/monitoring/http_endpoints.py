@@ -21,7 +21,7 @@ import moldau
 from moldau.core.base.prometheus import CONTENT_TYPE
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
 from moldau.core.server.authorization.visibility import NameVisibility
-from moldau.core.server.metrics.counters import EventLoopMeter
+from moldau.core.server.dispatch.counters import EventLoopMeter
 from moldau.core.server.metrics.disk_metrics import DiskMetrics
 from moldau.core.server.metrics.exporter import MetricsExporter, MetricSources
 from moldau.core.server.metrics.process_metrics import ProcessMetrics
@@ -30,9 +30,9 @@ from moldau.core.server.ticker import INTERVAL_MS
 from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:
+    from moldau.core.config.broker_config import ListenerAddress
     from moldau.core.log.cleaner.log_cleaner import CleanerStats
     from moldau.core.replication.partition import Partition
-    from moldau.core.server.config.broker_config import ListenerAddress
     from moldau.core.server.dispatch.services import BrokerServices
     from moldau.core.server.network.connections import ConnectionManager
     from moldau.core.server.network.tls_listeners import TlsListeners

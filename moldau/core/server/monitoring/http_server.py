@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from wsgiref.handlers import format_date_time
 
 from moldau.core.base.pending import Pending
+from moldau.core.server.metrics.families import BodyPiece
 
 log = logging.getLogger("moldau.server")
 
@@ -37,10 +38,6 @@ _REASONS = {
 
 
 PLAIN = "text/plain; charset=utf-8"
-
-
-# A piece of a response body. A `Pending` adds no text, and pauses the response until it completes.
-BodyPiece = str | Pending[Any]
 
 
 class MonitoringResponse(NamedTuple):

@@ -21,7 +21,7 @@ from moldau.core.server.dispatch.services import BrokerServices
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:
-    from moldau.core.server.config.broker_config import ListenerAddress
+    from moldau.core.config.broker_config import ListenerAddress
 
 log = logging.getLogger("moldau.server")
 

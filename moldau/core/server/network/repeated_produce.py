@@ -33,8 +33,8 @@ from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica_manager import LedPartition
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.quota_throttling import apply_quotas
 from moldau.core.server.network.response_queue import ResponseQueue
-from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import SMALL_BYTES
 
 

@@ -12,13 +12,14 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB
+from moldau.core.config.sasl_config import SaslSettings
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.net.receive_buffers import SIZE
 from moldau.core.protocol.api_spec import API_VERSIONS_KEY
-from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator, SaslOutcome
-from moldau.core.server.config.sasl_config import SaslSettings
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, DispatchTable
-from moldau.core.server.network.session import ClientSession, CloseConnection
+from moldau.core.server.dispatch.logins.sasl_authenticator import SaslAuthenticator, SaslOutcome
+from moldau.core.server.dispatch.outcomes import CloseConnection
+from moldau.core.server.network.session import ClientSession
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 from moldau.security.sasl.authenticator import SaslState
 

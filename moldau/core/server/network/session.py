@@ -23,15 +23,16 @@ from moldau.core.protocol.api_spec import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.replication.delayed_operations import DelayedSingleProduce
-from moldau.core.server.authentication.deleted_users import must_close
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
+from moldau.core.server.network.deleted_users import must_close
+from moldau.core.server.network.quota_throttling import apply_quotas
 from moldau.core.server.network.repeated_produce import RepeatedProduce
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.network.session_login import SessionLogin
-from moldau.core.server.quotas.throttling import apply_quotas
+from moldau.core.server.network.tenant_throttling import CHARGED_APIS, apply_tenant_limits, limit_fetch
 from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
-from moldau.core.server.tenant_limits.throttling import CHARGED_APIS, apply_tenant_limits, limit_fetch
 
 if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
@@ -52,17 +53,6 @@ TEMPLATE_HEADER_MAX = 512  # no template is built for a larger header, because i
 _unpack_size = SIZE.unpack_from
 _unpack_head = HEAD.unpack_from
 HEAD_BYTES = HEAD.size
-
-
-class NoResponse:
-    """What a handler returns when the client expects nothing (Produce with acks=0)."""
-
-
-class CloseConnection(MoldauError):
-    """Raised to close the connection, which is how Kafka rejects a request if no response can carry the error."""
-
-
-NO_RESPONSE = NoResponse()
 
 
 class ClientSession(asyncio.BufferedProtocol):

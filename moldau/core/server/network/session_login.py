@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from moldau.core.server.audit import login_events
-from moldau.core.server.authentication.deleted_tenants import leftover_problem
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.logins import login_events
+from moldau.core.server.dispatch.logins.deleted_tenants import leftover_problem
 from moldau.security.tenants.authorizer import TenantAuthorizer
 from moldau.security.tenants.logins import external_login_problem, login_problem
 

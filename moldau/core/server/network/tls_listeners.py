@@ -17,12 +17,12 @@ from collections.abc import Callable, Mapping
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import MS_PER_DAY
+from moldau.core.config.tls_config import TlsLimits, TlsSettings
 from moldau.core.net.tls_send_queue import TlsBuffers
 from moldau.core.net.tls_transport import CLIENT_DISCONNECTED, TlsAcceptor, TlsTransport
-from moldau.core.server.config.tls_config import TlsLimits, TlsSettings
+from moldau.core.server.authentication.tls_context import files_of, make_context, read
 from moldau.core.server.network.connections import REJECTION_LOG_INTERVAL_MS, ConnectionManager, SessionFactory
 from moldau.core.server.network.session import ClientSession
-from moldau.core.server.network.tls_context import files_of, make_context, read
 from moldau.security.tenants.tenant import USER_SEPARATOR
 from moldau.security.tls import x509
 from moldau.security.tls.principal_mapping import NoRuleMatches, SslPrincipalMapper

@@ -13,9 +13,9 @@ from moldau.core.coordinators.tenant_purge import TenantPurge
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
-from moldau.core.server.share.services import ShareServices
-from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
-from moldau.core.server.transactions.producer_ids import ProducerIdManager
+from moldau.core.services.share.services import ShareServices
+from moldau.core.services.transactions.marker_writer import TxnMarkerWriter
+from moldau.core.services.transactions.producer_ids import ProducerIdManager
 
 if TYPE_CHECKING:
     from moldau.core.metadata.configs.config_view import ConfigView
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from moldau.core.metadata.image.metadata_image import MetadataImage
     from moldau.core.replication.partition import Partition
     from moldau.core.replication.replica_manager import ReplicaManager
-    from moldau.core.server.node.environment import NodeEnvironment
+    from moldau.core.server.environment import NodeEnvironment
 
 
 class Coordinators:

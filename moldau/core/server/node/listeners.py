@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
-from moldau.core.server.authentication.deleted_users import deleted_principals
-from moldau.core.server.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.monitoring.http_endpoints import MonitoringEndpoints
 from moldau.core.server.network.connections import ConnectionManager, listen_error
+from moldau.core.server.network.deleted_users import deleted_principals
 from moldau.core.server.network.sasl_session import SaslSession
 from moldau.core.server.network.session import ClientSession
 from moldau.core.server.network.tls_listeners import TlsListeners
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from moldau.core.log.cleaner.log_cleaner import CleanerStats
     from moldau.core.metadata.image.metadata_image import MetadataImage
     from moldau.core.server.cluster.membership import ClusterMembership
-    from moldau.core.server.node.environment import NodeEnvironment
+    from moldau.core.server.environment import NodeEnvironment
     from moldau.core.server.node.request_handling import RequestHandling
 
 T = TypeVar("T")

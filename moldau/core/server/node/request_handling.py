@@ -5,34 +5,34 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from moldau.core.config.broker_config import BROKER
 from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.server.audit.auditor import create_auditor
 from moldau.core.server.authentication.login_services import LoginServices
-from moldau.core.server.authorization.guards import create_authorizer, install_guards
-from moldau.core.server.authorization.topic_guards import install_produce_fast_path
-from moldau.core.server.balancer.balancer import Balancer
-from moldau.core.server.balancer.load_reporter import LoadReporter
-from moldau.core.server.config.broker_config import BROKER
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.forwarding import install_forwarding
 from moldau.core.server.dispatch.response_cache import ResponseCache
 from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.guards.installation import create_authorizer, install_guards
+from moldau.core.server.guards.topic_guards import install_produce_fast_path
 from moldau.core.server.tenant_limits.holdings import HoldingsMeter
 from moldau.core.server.tenant_limits.limiter import TenantLimiter
-from moldau.core.server.tenant_limits.usage_handler import install_usage_handler
 from moldau.core.server.tenants.table import TenantTables
-from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
-from moldau.core.server.transactions.partition_verification import PartitionVerifier
+from moldau.core.server.tenants.usage_handler import install_usage_handler
+from moldau.core.services.balancer.balancer import Balancer
+from moldau.core.services.balancer.load_reporter import LoadReporter
+from moldau.core.services.transactions.add_partitions import AddPartitionsToTxnManager
+from moldau.core.services.transactions.partition_verification import PartitionVerifier
 
 if TYPE_CHECKING:
+    from moldau.core.config.dynamic_config import DynamicBrokerConfig
+    from moldau.core.config.node_config import NodeConfig
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.metadata.image.metadata_image import MetadataImage
     from moldau.core.replication.replica_manager import ReplicaManager
     from moldau.core.server.cluster.membership import ClusterMembership
-    from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
-    from moldau.core.server.config.node_config import NodeConfig
+    from moldau.core.server.environment import NodeEnvironment
     from moldau.core.server.node.coordinators import Coordinators
-    from moldau.core.server.node.environment import NodeEnvironment
 
 
 class RequestHandling:

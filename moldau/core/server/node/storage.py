@@ -19,14 +19,14 @@ from moldau.core.server.cluster.disk_full_fencing import DiskFullFencing
 from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 
 if TYPE_CHECKING:
+    from moldau.core.config.dynamic_config import DynamicBrokerConfig
+    from moldau.core.config.node_config import NodeConfig
     from moldau.core.log.log_dirs.log_directory import LogDirectory
     from moldau.core.log.log_dirs.log_manager import LogManager
     from moldau.core.log.partition_log import PartitionLog
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
-    from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
-    from moldau.core.server.config.node_config import NodeConfig
-    from moldau.core.server.node.environment import NodeEnvironment
+    from moldau.core.server.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.server")
 

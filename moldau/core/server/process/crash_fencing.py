@@ -12,11 +12,11 @@ import logging
 from collections.abc import Mapping
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.net.network_client import NetworkClient
 from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from moldau.core.server.authentication.inter_node_login import inter_node_logins
-from moldau.core.server.config.node_config import parse_node_config
 
 log = logging.getLogger("moldau.supervisor")
 

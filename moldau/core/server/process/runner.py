@@ -16,13 +16,13 @@ from moldau.core.base import log_format
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
+from moldau.core.config.broker_config import BrokerConfig
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.cluster.departure import LEFT_FILE, left_notice
-from moldau.core.server.config.broker_config import BrokerConfig
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
+from moldau.core.server.cluster.log_directories import log_dir_paths
+from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.monitoring.control_socket import ControlSocket
-from moldau.core.server.node.environment import NodeEnvironment
-from moldau.core.server.node.log_directories import log_dir_paths
 from moldau.core.server.process.container_init import is_pid_1, with_init
 from moldau.core.server.process.systemd_notify import READY, STOPPING, failed_start, notifier
 from moldau.core.server.subprocesses.console_process import ConsoleProcess
@@ -69,7 +69,7 @@ def _has_left(config: BrokerConfig) -> bool:
 
 def _warn_about_omitted_broker(config: BrokerConfig) -> None:
     """Warn if the data of an earlier `--brokers N` run has partitions of a broker that is not being started."""
-    from moldau.core.server.config.multi_broker_config import find_omitted_broker
+    from moldau.core.server.process.multi_broker_config import find_omitted_broker
 
     omitted = find_omitted_broker(config, 1)
     if omitted is not None:
@@ -85,12 +85,12 @@ def serve_multi_broker(settings: Mapping[str, str], count: int) -> int:
     Return the exit code. Raise ConfigError if the settings are not suitable.
     """
     # Imported here to keep the startup of a single broker fast.
-    from moldau.core.server.config.multi_broker_config import (
+    from moldau.core.server.process.crash_fencing import fence_crashed_broker
+    from moldau.core.server.process.multi_broker_config import (
         check_no_broker_omitted,
         cluster_id_of,
         multi_broker_settings,
     )
-    from moldau.core.server.process.crash_fencing import fence_crashed_broker
     from moldau.core.server.process.supervisor import SupervisedBroker, supervise
 
     config = parse_node_config(settings).broker

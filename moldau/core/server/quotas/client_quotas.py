@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.metadata.image.metadata_image import QuotaEntity
 from moldau.core.metadata.security.client_quotas import (
     CLIENT_ID,
@@ -31,7 +32,7 @@ from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce
-from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
+from moldau.core.server.quotas.rates import TokenBucket, WindowedRate
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
 # The maximum number of quota meters. Above it, the idle meters are dropped. If most meters are active, all are dropped.

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 
 from moldau.core.base.supervision import ChildProcess, ProcessSupervisor, RestartBackoff
-from moldau.core.server.config.broker_config import WILDCARDS, BrokerConfig, ListenerAddress
+from moldau.core.config.broker_config import WILDCARDS, BrokerConfig, ListenerAddress
 
 log = logging.getLogger("moldau.server")
 

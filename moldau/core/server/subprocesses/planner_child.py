@@ -7,7 +7,7 @@ import os
 import sys
 
 from moldau.core.base.orphans import leave_stopping_to_parent
-from moldau.core.server.balancer.plan_job import run_job
+from moldau.core.services.balancer.plan_job import run_job
 
 NICE = 10
 

@@ -23,8 +23,8 @@ from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
-from moldau.core.server.remote.open_bucket import open_bucket
 from moldau.core.server.subprocesses.remote_messages import FAILURES, Reply, Request, line_of
+from moldau.core.services.tiering.open_bucket import open_bucket
 
 NICE = 10
 BURST_S = 1.0

@@ -7,8 +7,8 @@ in the quorum without registering, and a single node is its own controller.
 from __future__ import annotations
 
 from moldau.core.base.errors import some_of
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER, BrokerConfig
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, BrokerConfig
 
 
 def missing_authorizer(config: BrokerConfig, image: MetadataImage) -> str:

@@ -29,11 +29,11 @@ from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.error_responses import error_response
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.dispatch.logins.login_events import peer_fields
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from moldau.core.server.tenants import mappings
 from moldau.core.server.tenants.fields import (
     PLAIN,

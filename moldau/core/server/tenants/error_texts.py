@@ -8,7 +8,7 @@ from typing import Any
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_names import NAME_MAX, topic_name_problem
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE
-from moldau.core.server.authorization.redaction import words_of
+from moldau.core.server.guards.redaction import words_of
 from moldau.core.server.tenants.topic_names import own_topic
 from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
 

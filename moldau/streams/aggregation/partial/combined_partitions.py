@@ -17,6 +17,8 @@ from operator import itemgetter
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.partial.internal_formats import ChangelogFormat
+from moldau.streams.aggregation.partial.layered_frame import LayeredFrame
 from moldau.streams.aggregation.partial.partial_aggregates import OWNER, UPDATED, WINDOW, Aggregator
 from moldau.streams.aggregation.partial.result_headers import EARLY
 from moldau.streams.aggregation.partial.table_partition import TablePartition
@@ -31,15 +33,13 @@ from moldau.streams.columnar.frames import (
     stacked,
     take_rows,
 )
+from moldau.streams.columnar.owners import Owners, split_rows
 from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.dsl.topology import needs_old_values
 from moldau.streams.dsl.windows import Hopping
-from moldau.streams.engine.error_handling import RECORD_ERRORS, ErrorPolicy
-from moldau.streams.engine.owners import Owners, split_rows
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.state.formats.internal_formats import ChangelogFormat
-from moldau.streams.state.layered_frame import LayeredFrame
+from moldau.streams.execution.error_handling import RECORD_ERRORS, ErrorPolicy
 from moldau.streams.state.row_tuples import Key, Row, fits_tuples, from_tuples, to_tuples
+from moldau.streams.state.time_progress import TimeProgress
 
 COMBINED_ROWS = 128  # Up to this many rows per partition, one run for all partitions is faster.
 

@@ -15,7 +15,6 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.columns import (
     COUNT,
     PartialColumn,
@@ -43,12 +42,13 @@ from moldau.streams.columnar.keys import canonical_column, group_keys
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregate_kinds import Algorithm
+from moldau.streams.dsl.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.dsl.topology import KEY_FIELD, TOTAL, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
-from moldau.streams.engine.stream_time import FUTURE
 from moldau.streams.state.row_tuples import sorted_as_tuples
 from moldau.streams.state.size_limit import SizeLimit
+from moldau.streams.state.time_progress import FUTURE
 
 WINDOW = "\0window"
 NO_WINDOW = 0

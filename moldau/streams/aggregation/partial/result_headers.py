@@ -7,8 +7,8 @@ of a closed window. Revisions are numbered from 1. The first result of a closed 
 from __future__ import annotations
 
 from moldau.streams.columnar.headers import pack_headers
-from moldau.streams.engine.error_handling import Headers, OffsetCallback, RecordWriter
-from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.execution.error_handling import Headers, OffsetCallback, RecordWriter
+from moldau.streams.execution.stream_time import EngineClock
 
 REVISION = "moldau.revision"
 _EARLY = ("moldau.early", b"true")

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import polars as pl
 
+from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
 from moldau.streams.aggregation.partial.partial_aggregates import NO_WINDOW, UPDATED
-from moldau.streams.engine.stream_time import UNKNOWN
-from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.state.time_progress import UNKNOWN
 
 # Sets the pause between scans for expired rows. After a scan of a million rows, the pause is ten seconds.
 _ROWS_PER_MS = 100

@@ -7,14 +7,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
-from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.errors import StateMismatch
-from moldau.streams.state.aggregate_store import AggregateStore
-from moldau.streams.state.changelog import Changelog
-from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
-from moldau.streams.state.formats.internal_formats import (
+from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
+from moldau.streams.aggregation.partial.internal_formats import (
     SHAPE_KEY,
     TIMES_KEY,
     ChangelogFormat,
@@ -24,6 +18,12 @@ from moldau.streams.state.formats.internal_formats import (
     is_metadata,
     restored_checkpoint,
 )
+from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.aggregation.summaries import stored_values
+from moldau.streams.errors import StateMismatch
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 
 
 class TableChangelog:

@@ -16,6 +16,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
+from moldau.streams.aggregation.partial.internal_formats import SourceTimes
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.row_expiry import RowExpiry
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
@@ -24,16 +26,14 @@ from moldau.streams.aggregation.partial.table_windows import EarlyWriter, TableW
 from moldau.streams.aggregation.partial.window_view import window_view
 from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.dsl.topology import needs_old_values, needs_retractions
-from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import ErrorPolicy
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import ErrorPolicy
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindows
-from moldau.streams.state.formats.internal_formats import SourceTimes
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class TablePartition:

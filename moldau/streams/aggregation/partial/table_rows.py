@@ -13,6 +13,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.bisection import bisected
+from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
 from moldau.streams.aggregation.partial.partial_aggregates import (
     OFFSET,
     PARTITION,
@@ -26,14 +27,13 @@ from moldau.streams.columnar.frames import constant_column, select_columns
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
-from moldau.streams.engine.error_handling import (
+from moldau.streams.execution.error_handling import (
     EXPIRED,
     RECORD_ERRORS,
     ErrorPolicy,
     OriginalRecord,
     reported_row,
 )
-from moldau.streams.state.aggregate_store import AggregateStore
 
 ResultWriter = Callable[[pl.DataFrame, bytes | None], None]  # takes results and their packed headers
 

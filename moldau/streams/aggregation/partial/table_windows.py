@@ -19,9 +19,10 @@ from moldau.streams.aggregation.partial.table_rows import TableRows
 from moldau.streams.aggregation.partial.window_assignment import clock_pane, pane_start, pane_windows
 from moldau.streams.aggregation.partial.window_view import WindowView
 from moldau.streams.aggregation.window_rules import ClosedRows, WindowRules
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, TimeProgress
+from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 from moldau.streams.state.row_tuples import Key, Row
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 # Takes the keys of changed rows and the starts of the open windows, and emits their early results in this commit.
 EarlyWriter = Callable[[Sequence[Key], Sequence[int]], None]

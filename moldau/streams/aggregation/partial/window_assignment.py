@@ -18,7 +18,8 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.dsl.windows import Calendar, DynamicWindow, FixedWindow, Hopping, Window
-from moldau.streams.engine.stream_time import FUTURE, Timestamps
+from moldau.streams.execution.stream_time import Timestamps
+from moldau.streams.state.time_progress import FUTURE
 
 Mask = npt.NDArray[np.bool_]
 

@@ -17,13 +17,14 @@ from typing import Any
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.partial.aggregate_store import AggregateView
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.aggregation.partial.window_assignment import first_pane, pane_bounds, pane_windows
 from moldau.streams.columnar.frames import constant_column
 from moldau.streams.dsl.windows import Hopping
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, Timestamps
-from moldau.streams.state.aggregate_store import AggregateView
+from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.state.closed_windows import ClosedWindows
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 _ROWS_AT_ONCE = 1 << 18
 

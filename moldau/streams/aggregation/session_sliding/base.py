@@ -57,12 +57,12 @@ from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
-from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE, reported_row
-from moldau.streams.engine.repartition import IDLE_STEP_MS
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
 from moldau.streams.errors import StateMismatch
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.error_handling import BROKEN, EXPIRED, LATE, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.stream_time import IDLE_STEP_MS, ClockMode, Timestamps
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
 

@@ -14,7 +14,6 @@ from typing import NamedTuple
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.column_layout import ColumnLayout
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
 from moldau.streams.aggregation.session_sliding.numbered_parts import ID, NumberedParts, Numbers
@@ -22,10 +21,12 @@ from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.grouping import find_groups, sort_order
+from moldau.streams.dsl.column_layout import ColumnLayout
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.windowing import SessionNode
 from moldau.streams.dsl.windows import Session
-from moldau.streams.engine.stream_time import FUTURE, Timestamps
+from moldau.streams.execution.stream_time import Timestamps
+from moldau.streams.state.time_progress import FUTURE
 
 LAST = "\0last"
 

@@ -20,13 +20,13 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.column_layout import ColumnLayout
 from moldau.streams.aggregation.elements import Counts
 from moldau.streams.aggregation.multisets import Multiset
 from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts
 from moldau.streams.aggregation.session_sliding.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.summaries import decode_counts, encode_counts
 from moldau.streams.aggregation.tallies import CollectTally, MultisetTally, create_tally
+from moldau.streams.dsl.column_layout import ColumnLayout
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 

@@ -12,11 +12,11 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.grouping import Groups, sorted_by
 from moldau.streams.columnar.serde import Broken, stored_row
+from moldau.streams.dsl.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.dsl.topology import AggregationNode, Grouping
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType

@@ -46,8 +46,8 @@ from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import Session
-from moldau.streams.engine.stream_time import Timestamps
-from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.execution.operator import OperatorContext
+from moldau.streams.execution.stream_time import Timestamps
 
 _start = attrgetter("start")
 _end_and_key = itemgetter(3, 0)

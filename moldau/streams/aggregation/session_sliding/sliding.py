@@ -28,8 +28,8 @@ from moldau.streams.aggregation.session_sliding.timelines import NEVER, Entry, T
 from moldau.streams.columnar.batch import STREAM_TIME, ChangeKind
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import Sliding
-from moldau.streams.engine.stream_time import Timestamps
-from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.execution.operator import OperatorContext
+from moldau.streams.execution.stream_time import Timestamps
 
 _Ranges = list[tuple[int, int]]  # index ranges into a list of entries
 # A window to compute: key, group, end, entries, its ranges of entries, and the change kind and headers of each result.

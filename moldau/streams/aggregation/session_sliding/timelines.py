@@ -24,8 +24,8 @@ from typing import Any
 import msgspec
 
 from moldau.core.base.decoding import prepared
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, time_key
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 NEVER = FUTURE
 CLOSE_TIMERS, DELETE_TIMERS, EARLY_TIMERS = b"c", b"d", b"e"

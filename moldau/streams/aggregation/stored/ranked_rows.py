@@ -21,8 +21,8 @@ from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.execution.operator import GROUP_KEY
+from moldau.streams.state.time_progress import TimeProgress
 
 ROWS_MIN = 1024  # smaller frames are cheaper to send than to rank
 _GROUP = "\0ranked_group"

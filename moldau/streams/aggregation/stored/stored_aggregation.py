@@ -16,6 +16,7 @@ import polars as pl
 
 from moldau.streams.aggregation.elements import SIGN, GroupedRows
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
+from moldau.streams.aggregation.stored.readers import feeds_only_topics
 from moldau.streams.aggregation.stored.stored_groups import (
     WINDOW,
     GroupChange,
@@ -46,13 +47,12 @@ from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
-from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
-from moldau.streams.engine.outputs.net_changes import feeds_only_topics
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import QueryableOperator
+from moldau.streams.execution.changes import RowChanges
+from moldau.streams.execution.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore, key_time
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
 

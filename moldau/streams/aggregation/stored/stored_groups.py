@@ -21,7 +21,6 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.elements import GROUP, GroupedRows
 from moldau.streams.aggregation.multisets import Multiset, add_counts
 from moldau.streams.aggregation.summaries import ResultFailed
@@ -43,12 +42,13 @@ from moldau.streams.columnar.frames import frame_of, listed_values, select_colum
 from moldau.streams.columnar.grouping import Groups, few_groups, find_groups
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.serde import stored_row
+from moldau.streams.dsl.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.values.expressions import fields_of
-from moldau.streams.engine.stream_time import UNKNOWN
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.execution.operator import GROUP_KEY
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.size_limit import SizeLimit
+from moldau.streams.state.time_progress import UNKNOWN
 
 WINDOW = "\0window"  # the column with the start of a row's window
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"

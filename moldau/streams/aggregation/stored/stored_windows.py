@@ -25,11 +25,11 @@ from moldau.streams.aggregation.partial.result_headers import EARLY
 from moldau.streams.aggregation.stored.stored_groups import OnFailure, StoredGroups, key_of_group, window_prefixes
 from moldau.streams.aggregation.window_rules import ClosedRows, WindowRules
 from moldau.streams.dsl.topology import AggregationNode
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.execution.changes import RowChanges
+from moldau.streams.execution.operator import OperatorContext
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, ClosingCursor
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _KNOWN, _OPEN, _CLOSED, _RETIRED, _CHANGED, _TIMES = b"w", b"o", b"c", b"r", b"d", b"t"
 

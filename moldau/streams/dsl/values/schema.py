@@ -20,10 +20,9 @@ import msgspec
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.tagged_unions import TaggedUnion, decodable, require_one_type, tagged_union
 from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class
-from moldau.worker.class_fields import is_typed_dict
+from moldau.worker.class_fields import ROW_FORMAT, is_typed_dict
 
 __all__ = [
     "TEXT_FIELD",
@@ -95,7 +94,7 @@ class ValueType:
         """The JSON names of the fields. Empty if a value's JSON cannot be written from its columns alone."""
         if not self.is_struct or not self.is_json_object:
             return []
-        if (form := row_format(self.type)) is not None and not form.is_plain:
+        if (form := getattr(self.type, ROW_FORMAT, None)) is not None and not form.is_plain:
             return []
         if self.is_nested or FieldType.BYTES in self.schema.values():
             return []

@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.engine.changelog_writer import ChangelogWriter
+from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
 from moldau.streams.state.memory_budget import MemoryBudget

@@ -13,9 +13,11 @@ import numpy as np
 import polars as pl
 from msgspec.msgpack import encode
 
+from moldau.streams.aggregation.stored.readers import has_only_net_changes
 from moldau.streams.columnar.batch import CHANGE, KEY, ROW_KEY, ChangeKind, ColumnBatch
 from moldau.streams.columnar.binary import last_indexes
 from moldau.streams.columnar.frames import cells, take_rows
+from moldau.streams.columnar.owners import Owners, owners_of, split_batch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.direct_views import DirectViewNode
@@ -24,14 +26,12 @@ from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, calls_functions, steps
-from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords, ErrorPolicy, Headers, OriginalRecord
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.outputs.held_rows import HeldRecord, HeldRow, HeldRows
-from moldau.streams.engine.outputs.net_changes import has_only_net_changes
-from moldau.streams.engine.owners import Owners, owners_of, split_batch
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.errors import Unwritable
+from moldau.streams.execution.error_handling import RECORD_ERRORS, DroppedRecords, ErrorPolicy, Headers, OriginalRecord
 from moldau.streams.operators.joins.stored_values import digest
 
 _NO_ROW = b""

@@ -33,14 +33,14 @@ from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, ta
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.json_templates import attempted
+from moldau.streams.columnar.owners import Owners, owner_at, runs
 from moldau.streams.columnar.records import Numbers, RecordColumns, load_kernels
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import Broken, ValueSerde, format_hint
 from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name, defaulted_names
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.key_codecs import decoded_key, typed_key
-from moldau.streams.engine.owners import Owners, owner_at, runs
 from moldau.streams.engine.sources.event_batches import EventColumns, read_events, read_keys
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed

@@ -6,9 +6,9 @@ import polars as pl
 
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.binary import are_null
-from moldau.streams.engine.owners import Owners, owner_at
+from moldau.streams.columnar.owners import Owners, owner_at
 from moldau.streams.engine.shuffle import ShuffleWriter
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.execution.operator import GROUP_KEY
 
 
 class ChangeShuffleWriter(ShuffleWriter):

@@ -27,7 +27,7 @@ from moldau.streams.columnar.binary import Flags, column_of, first_bytes, lines_
 from moldau.streams.columnar.json_templates import Matches
 from moldau.streams.columnar.projections.avro_projection import avro_as_json
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
-from moldau.streams.dsl.values.row_formats import RowFormat
+from moldau.streams.columnar.row_formats import RowFormat
 
 # Events are matched in bulk against a sample event. The number of samples is limited, because each needs another pass
 # over the unmatched events.

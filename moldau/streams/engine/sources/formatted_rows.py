@@ -16,9 +16,9 @@ from moldau.streams.columnar.binary import binary
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.keys import group_key
 from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.row_formats import RowFormat
 from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
-from moldau.streams.dsl.values.row_formats import RowFormat
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.sink_writer import RETRACTION
 from moldau.streams.engine.sources.event_batches import read_keys, read_rows

@@ -9,11 +9,11 @@ from typing import NamedTuple
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.topology import TableSource
-from moldau.streams.engine.error_handling import BROKEN, RecordWriter, record_failed
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds
 from moldau.streams.engine.sources.change_events import TableChanges
 from moldau.streams.engine.sources.source_records import PlainRecords
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.execution.error_handling import BROKEN, RecordWriter, record_failed
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.changelog import Pair
 from moldau.streams.state.formats.captured_format import decode_message

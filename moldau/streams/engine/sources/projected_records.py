@@ -10,8 +10,8 @@ from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.projections.projection_protocol import Columns, Projection, interleaved
 from moldau.streams.columnar.records import Numbers, ValueSpans
+from moldau.streams.columnar.row_formats import ValueDecoder
 from moldau.streams.columnar.serde import Broken
-from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.dsl.values.schema import ValueType
 
 

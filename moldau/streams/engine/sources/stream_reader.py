@@ -24,9 +24,11 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import QUERY_ROWS, frame_of, take_rows
 from moldau.streams.columnar.json_cells import ROWS_MIN
+from moldau.streams.columnar.owners import Owners, owner_at, runs
 from moldau.streams.columnar.projections.projection import passes_json
 from moldau.streams.columnar.projections.projection_protocol import Columns
 from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.row_metadata import (
@@ -38,23 +40,21 @@ from moldau.streams.dsl.row_metadata import (
 )
 from moldau.streams.dsl.tables import feeds_only_latest_rows
 from moldau.streams.dsl.topology import SinkNode, steps
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times, to_milliseconds
 from moldau.streams.engine.copied_bytes import output_headers
-from moldau.streams.engine.error_handling import (
-    NULL_VALUE,
-    REPEATED,
-    DroppedRecords,
-    OriginalRecord,
-)
-from moldau.streams.engine.owners import Owners, owner_at, runs
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds, without
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
 from moldau.streams.engine.sources.formatted_rows import AppendedRows, RowsWithKeys
 from moldau.streams.engine.sources.projected_records import project
 from moldau.streams.engine.sources.source_records import PlainRecords, RecordConverter
-from moldau.streams.engine.stream_time import StreamTime, Timestamps
 from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.execution.error_handling import (
+    NULL_VALUE,
+    REPEATED,
+    DroppedRecords,
+    OriginalRecord,
+)
+from moldau.streams.execution.stream_time import StreamTime, Timestamps
 from moldau.worker.renamed_fields import sampling
 
 _FEW_PER_PARTITION = 8  # With fewer records per partition, stream times are found faster one by one.

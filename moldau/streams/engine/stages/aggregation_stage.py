@@ -9,25 +9,25 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.combined_partitions import CombinedPartitions
+from moldau.streams.aggregation.partial.internal_formats import RepartitionFormat, SourceTimes
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.columnar.batch import HEADERS, KEY
 from moldau.streams.columnar.frames import constant_column
+from moldau.streams.columnar.owners import Owners, concat_owned, owner_at, split_rows
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import TablePlan
-from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.owners import Owners, concat_owned, owner_at, split_rows
 from moldau.streams.engine.stages.stage import Logs, Stage
 from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
 from moldau.streams.engine.step_runner import result_batch
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
-from moldau.streams.state.formats.internal_formats import RepartitionFormat, SourceTimes
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class AggregationStage:

@@ -14,9 +14,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan, TablePlan, task_topic
 from moldau.streams.dsl.topology import TOTAL, Step
 from moldau.streams.dsl.windowing import early_interval_of
-from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.context import EngineContext
-from moldau.streams.engine.error_handling import ErrorPolicy
 from moldau.streams.engine.join_tables import TableCopier
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.outputs.held_rows import HeldRows
@@ -33,6 +31,8 @@ from moldau.streams.engine.stages.operator_stage import OperatorStage
 from moldau.streams.engine.stages.source_stage import SourceStage
 from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import ErrorPolicy
 
 _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
     CapturedRowsNode: ChangeShuffleWriter,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.partial.internal_formats import NO_KEY, SourceTimes, decode_join_record
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
@@ -18,23 +19,22 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.headers import headers_column
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.topology import steps
-from moldau.streams.engine.error_handling import (
+from moldau.streams.engine.join_tables import JoinTables
+from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.stages.stage import Logs, Stage
+from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
+from moldau.streams.engine.subtopology import Subtopology
+from moldau.streams.errors import StateMismatch
+from moldau.streams.execution.error_handling import (
     DroppedRecords,
     OriginalRecord,
 )
-from moldau.streams.engine.join_tables import JoinTables
-from moldau.streams.engine.joins import StreamTableJoin
-from moldau.streams.engine.owners import Owners
-from moldau.streams.engine.stages.stage import Logs, Stage
-from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
-from moldau.streams.engine.stream_time import UNKNOWN
-from moldau.streams.engine.subtopology import Subtopology
-from moldau.streams.errors import StateMismatch
-from moldau.streams.state.formats.internal_formats import NO_KEY, SourceTimes, decode_join_record
+from moldau.streams.state.time_progress import UNKNOWN
 
 
 class JoinStage(Stage):

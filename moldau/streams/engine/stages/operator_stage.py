@@ -14,6 +14,7 @@ from dataclasses import replace
 import polars as pl
 
 from moldau.streams.aggregation.columns import with_added_fields
+from moldau.streams.columnar.owners import Owners, split_rows
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
@@ -21,28 +22,27 @@ from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import MatchNode, TableJoinNode
 from moldau.streams.dsl.windowing import aggregation_of
-from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.combined_tasks import CombinedTasks, InputRows
-from moldau.streams.engine.error_handling import ErrorPolicy
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.input_times import ProgressReport
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
 from moldau.streams.engine.operator_task import OperatorTask
-from moldau.streams.engine.owners import Owners, split_rows
-from moldau.streams.engine.recent_drops import RecentDrops
-from moldau.streams.engine.source_offsets import Offsets
+from moldau.streams.engine.operator_traces import note_input
 from moldau.streams.engine.stages.stage import Logs, Stage
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
+from moldau.streams.execution.changelog_writer import ChangelogWriter
+from moldau.streams.execution.error_handling import ErrorPolicy
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Sender
+from moldau.streams.execution.recent_drops import RecentDrops
+from moldau.streams.execution.source_offsets import Offsets
 from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.combinations import Combination, combination_of
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, Sender
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleProgress
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.tracing.operators import note_input
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 COMBINED_ROWS = 256  # Up to this many rows per partition, one run for all partitions is faster.
 _IDLE = TimeProgress(idle=True)

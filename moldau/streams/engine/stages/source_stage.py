@@ -6,15 +6,16 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
+from moldau.streams.columnar.owners import Owners, runs
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.engine.join_tables import TableCopier
-from moldau.streams.engine.owners import Owners, runs
 from moldau.streams.engine.repeated_rows import without
 from moldau.streams.engine.sources.stream_reader import StreamReader
 from moldau.streams.engine.stages.stage import Logs, Stage
-from moldau.streams.engine.stream_time import StreamTime, TimeProgress
+from moldau.streams.execution.stream_time import StreamTime
+from moldau.streams.state.time_progress import TimeProgress
 
 
 class SourceStage(Stage):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.engine.owners import Owners
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.state.changelog import Changelog
 

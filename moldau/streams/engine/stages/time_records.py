@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from moldau.streams.aggregation.partial.internal_formats import SourceTimes
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.state.formats.internal_formats import SourceTimes
+from moldau.streams.state.time_progress import TimeProgress
 
 
 def without_time_records(records: RecordColumns, times: SourceTimes) -> RecordColumns:

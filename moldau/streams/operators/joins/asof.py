@@ -40,13 +40,13 @@ from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.execution.error_handling import EXPIRED, LATE, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.joins.stored_values import Result, Results, digest
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 _STATE, _RIGHT, _EMITTED, _WAITING, _FINAL, _REPLACING = b"s", b"r", b"l", b"w", b"f", b"x"
 _ID = slice(9, None)  # extracts the row id from a "w", "f" or "x" key

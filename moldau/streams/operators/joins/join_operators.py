@@ -19,13 +19,8 @@ from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.join_results import LEFT, RIGHT, PairCondition
 from moldau.streams.dsl.tables import Match, MatchNode
-from moldau.streams.engine.error_handling import EXPIRED, reported_row
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, summed
-from moldau.streams.operators.joins.old_state import Migration
-from moldau.streams.operators.joins.pairs import PairTest
-from moldau.streams.operators.joins.stored_values import Results, change_frame
-from moldau.streams.operators.operator import (
+from moldau.streams.execution.error_handling import EXPIRED, reported_row
+from moldau.streams.execution.operator import (
     CANONICAL,
     GROUP_KEY,
     VALUE,
@@ -34,8 +29,13 @@ from moldau.streams.operators.operator import (
     Sender,
     optional_values,
 )
+from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, summed
+from moldau.streams.operators.joins.old_state import Migration
+from moldau.streams.operators.joins.pairs import PairTest
+from moldau.streams.operators.joins.stored_values import Results, change_frame
 from moldau.streams.state.row_index import FEW_ROWS, UNLIMITED, Changes
 from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.state.time_progress import TimeProgress
 
 
 class _JoinOperator(ABC):

@@ -41,14 +41,14 @@ from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.tables import Match, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
-from moldau.streams.engine.error_handling import RECORD_ERRORS
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.execution.error_handling import RECORD_ERRORS
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.operators.joins.joined_entry import USUAL_LENGTH, JoinedEntry, Shown
 from moldau.streams.operators.joins.old_state import joined_entry
 from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.state.time_progress import TimeProgress
 
 FEW_ROWS = 192  # Fewer changes than this are faster one by one.
 _FOREIGN_KEY, _SIDE, _IS_NEW = "foreign key", "side", "is new"

@@ -10,7 +10,7 @@ import polars as pl
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.join_results import PairCondition
-from moldau.streams.engine.error_handling import RECORD_ERRORS
+from moldau.streams.execution.error_handling import RECORD_ERRORS
 
 T = TypeVar("T")
 Outcome = bool | BaseException | None  # a pair matches only if this is True

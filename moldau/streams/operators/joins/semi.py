@@ -5,7 +5,7 @@ from __future__ import annotations
 import polars as pl
 
 from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.operators.stream_join import StreamJoinOperator, every_pair, without_matches
+from moldau.streams.operators.joins.stream_join import StreamJoinOperator, every_pair, without_matches
 from moldau.streams.state.sorted_rows import SEQUENCE, in_order
 
 

@@ -15,8 +15,8 @@ from moldau.streams.columnar.frames import constant_column, drop_columns, frame_
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.joins.changing_rows import Joined, summed
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 
 Sides = tuple[ValueType, ValueType]
 

@@ -23,8 +23,8 @@ from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.topology import TopologyNode
 from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
-from moldau.streams.engine.error_handling import RECORD_ERRORS
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.execution.error_handling import RECORD_ERRORS
+from moldau.streams.state.time_progress import TimeProgress
 
 ROWS_MIN = 32  # For smaller batches, filtering costs more than it saves.
 

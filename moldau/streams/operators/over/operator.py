@@ -32,15 +32,15 @@ from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, concat_rows
 from moldau.streams.columnar.frames import QUERY_ROWS, cells, take_rows
 from moldau.streams.columnar.grouping import find_groups, sort_order
 from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.over.candidates import due_times
 from moldau.streams.operators.over.results import Results
 from moldau.streams.operators.over.rows import Row, RowBuilder
 from moldau.streams.operators.over.sorted_groups import RowChange, SortedGroups
 from moldau.streams.operators.over.trailing_rows import store_trailing
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 _PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"
 

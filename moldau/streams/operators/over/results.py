@@ -10,8 +10,8 @@ from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import ChangeKind
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.operators.changes import Change, RowChanges
-from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.execution.changes import Change, RowChanges
+from moldau.streams.execution.operator import OperatorContext
 from moldau.streams.operators.over.rows import Row
 from moldau.streams.operators.over.sorted_groups import GroupUpdate
 

@@ -33,14 +33,14 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.row_metadata import metadata_read
 from moldau.streams.dsl.row_versions import GroupVersionsNode
-from moldau.streams.engine.source_offsets import Offsets, has_reached
-from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.source_offsets import Offsets, has_reached
 from moldau.streams.operators.row_versions import SINCE, VersionAggregator
 from moldau.streams.operators.versions.spans import ACTUAL, PRUNED_AT_ONCE, UNTIL, VersionsOperator
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, Span
+from moldau.streams.state.time_progress import TimeProgress
 
 _PENDING, _APPLIED, _ORDER, _NUMBERS = b"P", b"A", b"O", b"N"
 _PLACE_BYTES = 17  # the size of `time + order` at the end of a store key

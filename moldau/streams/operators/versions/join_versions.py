@@ -14,7 +14,7 @@ import polars as pl
 
 from moldau.streams.columnar.batch import KEY
 from moldau.streams.dsl.row_versions import JoinVersionsNode
-from moldau.streams.operators.operator import GROUP_KEY, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, OperatorContext
 from moldau.streams.operators.versions.spans import INPUT, VersionsOperator, decoded, spans_of
 from moldau.streams.state.keyed_store import key_prefix
 from moldau.streams.state.row_timelines import Span, spans_between

@@ -17,7 +17,7 @@ import polars as pl
 
 from moldau.streams.columnar.batch import ROW_KEY
 from moldau.streams.columnar.frames import cells
-from moldau.streams.operators.operator import GROUP_KEY
+from moldau.streams.execution.operator import GROUP_KEY
 from moldau.streams.operators.versions.spans import ACTUAL, VersionsOperator, spans_of
 from moldau.streams.state.keyed_store import key_prefix
 from moldau.streams.state.replaced_rows import Version

@@ -27,11 +27,11 @@ from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, VersionsNode
-from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
-from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender, optional_values
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, Span
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress, combined_progress
 
 logger = logging.getLogger("moldau.streams")
 

@@ -14,7 +14,7 @@ from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, TopicVersionsNode
 from moldau.streams.dsl.values.timestamps import TimestampSource, event_microseconds, event_times
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsOperator, decoded
 from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, differences

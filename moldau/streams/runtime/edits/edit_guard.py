@@ -24,9 +24,9 @@ from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.report import EditReport, edit_report
 from moldau.streams.editing.severity import Severity
-from moldau.streams.engine.stream_time import EngineClock
-from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.errors import StateMismatch, WriteFailed
+from moldau.streams.execution.stream_time import EngineClock
+from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
 from moldau.streams.runtime.route_targets import RouteTargets
 from moldau.streams.runtime.state_restorer import RestoreDisplay

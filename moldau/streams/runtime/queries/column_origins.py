@@ -11,6 +11,7 @@ from msgspec import inspect as mi
 
 from moldau.client.pipeline.reports import ColumnOrigin
 from moldau.streams.columnar.computed_field import timestamp_fields
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.aggregate_kinds import Takes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -35,7 +36,6 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.expressions import Expr, fields_of, record_key
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
 from moldau.streams.editing.program_graph import ProgramGraph

@@ -17,12 +17,12 @@ from moldau.streams.dsl.direct_views import DirectView
 from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.topology import FilterNode
 from moldau.streams.editing.seeded_rows import timeless_rows
-from moldau.streams.engine.error_handling import RECORD_ERRORS, DroppedRecords
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.transforms import Evaluator
+from moldau.streams.execution.error_handling import RECORD_ERRORS, DroppedRecords
+from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.operators.processor_context import key_decoder
-from moldau.streams.operators.table_queries import QueryableOperator
 
 _PAGE_ROWS = 10_000
 

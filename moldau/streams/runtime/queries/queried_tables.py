@@ -31,6 +31,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import ignore_failure
 from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.keys import group_key, plain_key
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
@@ -43,15 +44,14 @@ from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START, Grouping
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.operator_task import OperatorTask
+from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.processor_context import key_decoder
-from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.runtime.queries.direct_rows import DirectRows
 from moldau.streams.state.keyed_store import KeyedStore
 

@@ -21,9 +21,9 @@ from moldau.serialization.changes.payloads import Payload, PayloadReader, json_p
 from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.projections.projection_protocol import Projection
+from moldau.streams.columnar.row_formats import ValueDecoder
 from moldau.streams.columnar.serde import to_json
 from moldau.streams.dsl.topology import JSON
-from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.column_projection import ColumnProjection, is_plain
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import RowDecoder

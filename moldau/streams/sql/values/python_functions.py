@@ -10,6 +10,7 @@ import duckdb
 from duckdb.func import FunctionNullHandling, PythonUDFType
 from duckdb.sqltypes import HUGEINT
 
+from moldau.streams.columnar.column_spans import shared_span
 from moldau.streams.columnar.columns import to_cell, to_column
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import FieldType, field_type
@@ -17,7 +18,6 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.values.catalog import is_built_in, reason_of
 from moldau.streams.sql.values.conversions import carried_column, to_arrow
 from moldau.streams.sql.values.types import sql_type
-from moldau.streams.tracing.column_context import shared_span
 
 _TYPES = "int, float, str, bool, bytes, datetime, date, Decimal, UUID, an Enum, or a list or class of those"
 

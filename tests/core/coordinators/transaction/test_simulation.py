@@ -16,8 +16,8 @@ from moldau.core.coordinators.transaction import shard, state_machine
 from moldau.core.coordinators.transaction.shard import TransactionShard
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
 from moldau.core.replication.partition import Partition
-from moldau.core.server.transactions import marker_writer
-from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
+from moldau.core.services.transactions import marker_writer
+from moldau.core.services.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
 from tests.support.scale import seed_range
 from tests.support.simulation.seeds import Seeds

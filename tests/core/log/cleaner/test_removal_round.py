@@ -20,7 +20,7 @@ from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence, RecordBatch
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.core.replication.append.conditional_log import ConditionalLog
-from moldau.core.server.handlers.common.stream_batches import BatchRead
+from moldau.core.server.fetch.stream_batches import BatchRead
 from tests.support.faults.crash_points import CrashTrigger, Stop
 from tests.support.log.compactor import Compactor
 from tests.support.log.log_rig import ROOT, stored

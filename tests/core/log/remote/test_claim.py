@@ -10,7 +10,7 @@ from moldau.core.log.remote.bucket import Bucket, Writer
 from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, DeleteTopic, LoadManifest, MarkDeleted
 from moldau.core.log.remote.manifest import Deletion, Manifest
 from moldau.core.log.remote.object_store import NotOwner, RemoteError, Superseded
-from moldau.core.server.remote.store_check import StoreCheck
+from moldau.core.services.tiering.store_check import StoreCheck
 from tests.support.virtual_cluster.object_store import MemoryStore
 
 PATH = "topics/logs/id/0"

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.net.network_client import NodeLogin
 from moldau.core.server.authentication.inter_node_login import inter_node_logins, login_at
-from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from tests.support.security.certificates import Site
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"

@@ -8,9 +8,9 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.executors import InlineExecutor
+from moldau.core.config.node_config import parse_node_config
+from moldau.core.config.oauth_config import JWKS_URL_KEY
 from moldau.core.server.authentication.login_services import LoginServices
-from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.config.oauth_config import JWKS_URL_KEY
 from tests.support.manual_clock import ManualClock
 from tests.support.security.token_issuer import key_set
 

@@ -11,8 +11,8 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, JWKS_URL_KEY, UNSIGNED_HANDLER
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
-from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, JWKS_URL_KEY, UNSIGNED_HANDLER
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.jwks_server import KeyServer
 from tests.support.security.sasl_logins import by_bearer, said

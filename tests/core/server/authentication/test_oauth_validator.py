@@ -10,14 +10,14 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import DoneCallback, InlineExecutor, Work
-from moldau.core.server.authentication import oauth_validator
-from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
-from moldau.core.server.config.oauth_config import (
+from moldau.core.config.oauth_config import (
     CALLBACK_HANDLER_KEY,
     JWKS_URL_KEY,
     UNSIGNED_HANDLER,
     oauth_listener_settings,
 )
+from moldau.core.server.authentication import oauth_validator
+from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
 from moldau.security.errors import InvalidToken
 from moldau.security.jwt.key_refresh import UNKNOWN_KEY_MS
 from moldau.security.sasl.oauthbearer import ValidatedToken

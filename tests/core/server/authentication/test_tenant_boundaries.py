@@ -16,6 +16,7 @@ from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.framing import SIZE, parse_response_header, request_frame
@@ -38,7 +39,6 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
-from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.security import acl_text
 from moldau.security.tenants.authorizer import TenantAuthorizer
 from moldau.security.tenants.settings import DELETED_TENANTS, EXTERNAL_LOGINS

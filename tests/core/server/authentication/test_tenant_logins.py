@@ -17,6 +17,7 @@ from moldau.client.admin import tenants, users
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -26,7 +27,6 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.core.server.dispatch.forwarding import pack_principal
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism

@@ -15,7 +15,7 @@ from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsTopic,
 )
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
-from moldau.core.server.authorization.denied_topics import add_denied_topics, remove_denied_topics, topic_fields
+from moldau.core.server.guards.denied_topics import add_denied_topics, remove_denied_topics, topic_fields
 
 
 def test_denied_topics_are_removed_from_the_request_and_added_as_errors() -> None:

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER, BrokerConfig
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages import describe_acls
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
-from moldau.core.server.authorization.guards import GUARDS, create_authorizer, install_guards
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, BrokerConfig
 from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.guards.installation import GUARDS, create_authorizer, install_guards
 from moldau.security.acl import (
     CLUSTER_NAME,
     AclBinding,

@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.core.server.handlers.common import fetch_reader
+from moldau.core.server.fetch import fetch_reader
 from moldau.security.acl import AclOperation, AclResourceType, PatternType
 from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, allow, topic_id
 from tests.support.wire.connection import Wire

@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.metadata.security.client_quotas import PRODUCE
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.codec import encoder
@@ -45,11 +46,10 @@ from moldau.core.protocol.messages.offset_commit import (
 )
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
-from moldau.core.server.authorization.redaction import with_redaction
-from moldau.core.server.authorization.topic_guards import create_topics
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
+from moldau.core.server.guards.redaction import with_redaction
+from moldau.core.server.guards.topic_guards import create_topics
 from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType, PatternType
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.deploy.metrics_scrape import ask, samples

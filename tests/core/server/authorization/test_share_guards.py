@@ -16,8 +16,8 @@ from moldau.core.protocol.messages import describe_share_group_offsets as descri
 from moldau.core.protocol.messages import share_fetch
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest
-from moldau.core.server.authorization.redaction import with_redaction
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.guards.redaction import with_redaction
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.security.user_queue import DEAD_LETTER_TOPIC, UserQueue

@@ -24,10 +24,10 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce
-from moldau.core.server.authorization.topic_guards import WRITABLE_MAX, install_produce_fast_path
 from moldau.core.server.dispatch import api_registry
 from moldau.core.server.dispatch.api_registry import PRODUCE, DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.guards.topic_guards import WRITABLE_MAX, install_produce_fast_path
 from moldau.security.acl import AclBinding, AclOperation, AclPermissionType, AclResourceType, Authorizer, PatternType
 from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, allow, topic_id
 from tests.support.wire.batches import build

@@ -13,8 +13,8 @@ from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.metadata.partitions import partition_reassignment
 from moldau.core.placement import planner
 from moldau.core.protocol.stored.metadata import ReplicaDeparture
-from moldau.core.server.balancer.moves import Moves
-from moldau.core.server.balancer.survey import Survey
+from moldau.core.services.balancer.moves import Moves
+from moldau.core.services.balancer.survey import Survey
 from tests.conftest import Result
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.balancer_simulation import run

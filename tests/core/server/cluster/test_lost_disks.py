@@ -11,9 +11,9 @@ import pytest
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.server.config.node_config import parse_node_config
-from moldau.core.server.node.log_directories import create_formatter, open_directories
+from moldau.core.server.cluster.log_directories import create_formatter, open_directories
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.scale import prove_after_first
 from tests.support.virtual_cluster.cluster_simulation import World

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.quorum.environment import QuorumNodes
 from moldau.core.quorum.voters import VoterEndpoint
 from moldau.core.server.cluster.metadata_replica import known_nodes
-from moldau.core.server.config.node_config import parse_node_config
 
 LISTENERS = {
     "log.dirs": "/x",

@@ -9,12 +9,12 @@ import pytest
 
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import ErrorCode
+from moldau.core.config.broker_config import ListenerAddress
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.server.config.broker_config import ListenerAddress
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from tests.support.metadata.images import with_brokers, with_topics
 
 IMAGE = with_topics(NewTopic("orders", 2))

@@ -9,6 +9,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
@@ -18,7 +19,6 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from moldau.core.server.authorization.guards import install_guards
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.forwarding import (
@@ -30,9 +30,9 @@ from moldau.core.server.dispatch.forwarding import (
     pack_principal,
 )
 from moldau.core.server.dispatch.response_cache import ResponseCache
+from moldau.core.server.guards.installation import install_guards
 from moldau.core.server.handlers.metadata import metadata
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.acl import Authorizer
 from tests.support.metadata.direct_channel import DirectChannel
 from tests.support.metadata.handler_context import context, started

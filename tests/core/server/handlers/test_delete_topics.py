@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.config.broker_config import BrokerConfig
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
-from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.handlers.delete_topics import delete_topics
 from tests.support.metadata.handler_context import answer, context, started
 from tests.support.metadata.manual_log import Node

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.config.node_config import options
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.config_view import NOT_ACTED_ON
 from moldau.core.metadata.topics.topic_creation import NewTopic
@@ -14,7 +15,6 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
-from moldau.core.server.config.node_config import options
 from moldau.core.server.handlers.describe_configs import describe_configs
 from tests.support.metadata.handler_context import context, started
 from tests.support.metadata.manual_log import Node

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.create_delegation_token import CreatableRenewers
 from moldau.core.protocol.messages.describe_delegation_token import (
@@ -11,7 +12,6 @@ from moldau.core.protocol.messages.describe_delegation_token import (
     DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse,
 )
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import SETTINGS, by_password, new_token

@@ -10,7 +10,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, PartitionData, ReplicaState
-from moldau.core.server.handlers.common.fetch_reader import FetchReader
+from moldau.core.server.fetch.fetch_reader import FetchReader
 from tests.core.server.handlers.conftest import Held
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch

@@ -19,8 +19,8 @@ from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, 
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.server.metrics import definitions
 from moldau.core.server.metrics.exporter import MetricsExporter
+from moldau.core.server.metrics.families import BodyPiece
 from moldau.core.server.monitoring.http_endpoints import out_of_sync_replica
-from moldau.core.server.monitoring.http_server import BodyPiece
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.threaded_broker import ThreadedCluster

@@ -12,8 +12,9 @@ import pytest
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.file_descriptors import connection_fd_limit, reserved_for_connections
+from moldau.core.config.broker_config import BrokerConfig
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.network.connections import (
     CHECKED_PER_TICK_MIN,
     REJECTION_LOG_INTERVAL_MS,
@@ -21,7 +22,6 @@ from moldau.core.server.network.connections import (
     ConnectionManager,
 )
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.manual_clock import ManualClock
 from tests.support.wire.connection import Wire

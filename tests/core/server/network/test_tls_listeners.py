@@ -15,6 +15,7 @@ from typing import cast
 import pytest
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.config.tls_config import TlsLimits, tls_settings
 from moldau.core.net.tls_transport import CLIENT_DISCONNECTED, TlsTransport
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.incremental_alter_configs import (
@@ -23,7 +24,6 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.config.tls_config import TlsLimits, tls_settings
 from moldau.core.server.network.tls_listeners import PendingHandshakes, TlsListeners
 from moldau.security.tls import certificates, x509
 from tests.support.brokers.in_process import InProcessBroker

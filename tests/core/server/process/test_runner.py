@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError, StorageError
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, encode_meta_properties
 from moldau.core.protocol.stored.metadata import PartitionRecord, TopicRecord
-from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.process import runner as module
 from moldau.core.server.process.runner import loop_factory
 from tests.core.server.cluster.test_stored_metadata import store_metadata

@@ -6,13 +6,13 @@ import math
 
 import pytest
 
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.metadata.image.metadata_image import QuotaEntity
 from moldau.core.metadata.security.client_quotas import CONNECTION, FETCH, MUTATION, PRODUCE, REQUEST
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.server.quotas.client_quotas import EXCEEDED, METERS_MAX, ClientMeters, ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from tests.support.manual_clock import ManualClock
 
 WHO = ("alice", "app")

@@ -8,7 +8,7 @@ import logging
 import pytest
 
 from moldau.core.base.supervision import ChildProcess
-from moldau.core.server.config.node_config import parse_node_config
+from moldau.core.config.node_config import parse_node_config
 from moldau.core.server.subprocesses import console_process as module
 from moldau.core.server.subprocesses.console_process import ConsoleProcess, command
 from tests.support.waiting import async_wait_until

@@ -12,6 +12,7 @@ from moldau.client.admin import acls, tenants, users
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.config.quota_config import QuotaConfig
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
@@ -47,7 +48,6 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, Offse
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.tenants.settings import ID, TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant

@@ -11,7 +11,7 @@ from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError, KafkaError
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker

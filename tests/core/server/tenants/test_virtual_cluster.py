@@ -29,7 +29,7 @@ from moldau.core.protocol.messages.list_transactions import ListTransactionsRequ
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE
-from moldau.core.server.metrics.counters import FetchCounters
+from moldau.core.server.dispatch.counters import FetchCounters
 from moldau.security.acl import AclFilter
 from moldau.security.acl_text import parse
 from tests.support.brokers.in_process import InProcessBroker

@@ -16,11 +16,11 @@ import pytest
 
 from moldau import streams
 from moldau.streams import App, TestDriver, count, hopping, tumbling
-from moldau.streams.aggregation.partial import combined_partitions, early_results
+from moldau.streams.aggregation.partial import combined_partitions, early_results, layered_frame
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_partition import TablePartition
-from moldau.streams.state import layered_frame, row_tuples
+from moldau.streams.state import row_tuples
 from tests.support.scale import amount, seed_range
 
 SECOND = timedelta(seconds=1)

@@ -15,8 +15,8 @@ import pydantic
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, col, count, last, max, min, sum
+from moldau.streams.aggregation.partial.internal_formats import decode_join_record
 from moldau.streams.columnar.headers import unpack_headers
-from moldau.streams.state.formats.internal_formats import decode_join_record
 
 PRAGUE = timezone(timedelta(hours=2))
 NOON = datetime(2023, 7, 1, 12, tzinfo=UTC)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from moldau.security.acl import AclFilter
 from moldau.security.tenants.acls import TenantAclFilter
 from moldau.security.tenants.tenant import Tenant

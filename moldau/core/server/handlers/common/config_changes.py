@@ -12,6 +12,9 @@ from typing import Any
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
+from moldau.core.config import dynamic_config
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER, parse_super_users
+from moldau.core.config.cluster_config import parse_address
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
     AlterConfigResult,
@@ -23,9 +26,6 @@ from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.metadata.tenants.tenant_alteration import is_creation
 from moldau.core.metadata.tenants.tenant_resources import overlap_refusal
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE
-from moldau.core.server.config import dynamic_config
-from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, parse_super_users
-from moldau.core.server.config.cluster_config import parse_address
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
 from moldau.core.server.monitoring import log_levels

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.dispatch.outcomes import CloseConnection
 
 DUPLICATES_MAX = 10
 

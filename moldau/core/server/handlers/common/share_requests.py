@@ -16,8 +16,8 @@ from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.replication.partition import Partition
 from moldau.core.server.authorization.handler_checks import denial_of, may_read
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.share.sessions import ShareSession
-from moldau.core.server.share.share_partition import CONFIRMED
+from moldau.core.services.share.sessions import ShareSession
+from moldau.core.services.share.share_partition import CONFIRMED
 
 MEMBER_ID_MAX = 36
 DISABLED = Refusal(

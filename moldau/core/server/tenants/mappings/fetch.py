@@ -17,8 +17,8 @@ from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchReq
 from moldau.core.replication.fetch_sessions import NO_SESSION
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.fetch_reader import TOPIC_IDS_SINCE, partition_error
-from moldau.core.server.metrics.counters import FetchCounters
+from moldau.core.server.dispatch.counters import FetchCounters
+from moldau.core.server.fetch.fetch_reader import TOPIC_IDS_SINCE, partition_error
 from moldau.core.server.tenants.declarations import declare, rejection
 from moldau.core.server.tenants.topic_names import INVALID_MARK, LONGEST_RESERVED, own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView

@@ -18,9 +18,9 @@ from typing import Any
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.core.protocol.produce_fast_path import IDS_SINCE, SingleBatchProduce
 from moldau.core.replication.delayed_operations import DelayedProduce, DelayedSingleProduce
-from moldau.core.server.authorization.topic_guards import AFTER_FAST_PATH, ATTRIBUTES_LOW_BYTE, TRANSACTIONAL
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.guards.topic_guards import AFTER_FAST_PATH, ATTRIBUTES_LOW_BYTE, TRANSACTIONAL
 from moldau.core.server.tenants.declarations import declare, then
 from moldau.core.server.tenants.error_texts import ErrorTexts
 from moldau.core.server.tenants.fields import FieldKind, unchanged

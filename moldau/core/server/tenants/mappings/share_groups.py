@@ -21,7 +21,7 @@ from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.protocol.messages.share_group_describe import DescribedGroup, ShareGroupDescribeRequest
 from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from moldau.core.server.handlers.common.share_requests import INVALID_GROUP_ID
-from moldau.core.server.tenant_limits.throttling import limit_share_fetch
+from moldau.core.server.network.tenant_throttling import limit_share_fetch
 from moldau.core.server.tenants.declarations import Serve, declare, reject
 from moldau.core.server.tenants.fields import PLAIN, TEXT
 from moldau.core.server.tenants.mappings.groups import GROUP_TEXT, SUBSCRIPTION, reject_blank_id

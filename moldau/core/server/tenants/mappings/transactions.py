@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.find_coordinator import FindCoordinatorReques
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from moldau.core.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse
-from moldau.core.server.authorization.denied_topics import add_denied_topics
+from moldau.core.server.guards.denied_topics import add_denied_topics
 from moldau.core.server.tenants.declarations import Serve, declare, then
 from moldau.core.server.tenants.fields import GROUP, changed
 from moldau.core.server.tenants.scope import TenantScope

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from sqlglot import exp
 
+from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
 from moldau.streams.dsl.row_versions import topic_table
 from moldau.streams.dsl.stream import Stream
@@ -17,7 +18,6 @@ from moldau.streams.dsl.stream_joins import JoinOptions
 from moldau.streams.dsl.topology import HISTORY
 from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
-from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Scan, fields_in
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.joins.conditions import (

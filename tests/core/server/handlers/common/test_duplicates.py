@@ -13,8 +13,8 @@ from moldau.core.protocol.messages import (
     describe_transactions,
     offset_fetch,
 )
+from moldau.core.server.dispatch.outcomes import CloseConnection
 from moldau.core.server.handlers.common.duplicates import DUPLICATES_MAX, limit_duplicates
-from moldau.core.server.network.session import CloseConnection
 from tests.support.wire.connection import Closed, Wire
 
 MANY = DUPLICATES_MAX + 2

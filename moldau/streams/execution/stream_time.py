@@ -1,0 +1,163 @@
+"""Tracks the stream time and the idleness of source partitions.
+
+The stream time of a partition is its highest timestamp so far, capped at the wall clock. A record does not advance the
+stream time if its timestamp exceeds the clock by more than the stream's `ahead` option.
+
+A partition is idle when it has been read to its end and has received nothing for the duration `idle`. With `--once`,
+only empty partitions are idle. A step's watermark is the lowest stream time of its active partitions. While all
+partitions are idle, the watermark advances with the clock.
+
+A record is late only if the timestamps of other records have moved past the end of its window. A window may close
+sooner because its partitions are idle. A record that arrives then is not late, and corrects the window's result.
+`TimeProgress` therefore has two times: one from the data alone, and one that includes idle time.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum
+
+import numpy as np
+import numpy.typing as npt
+
+from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.execution.step_costs import StepCosts
+from moldau.streams.execution.user_loop import UserLoop
+from moldau.streams.execution.work_budget import WorkBudget
+from moldau.streams.state.size_limit import SizeLimit
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.tracing.causes import ResultCauses
+from moldau.streams.tracing.spans import ProgramSpans
+from moldau.worker.tracing import Tracer
+
+Timestamps = npt.NDArray[np.int64]
+
+REPEAT_MS = 10_000
+
+# The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
+# always changing, and each broadcast costs a transaction.
+IDLE_STEP_MS = 1000
+
+
+class ClockMode(Enum):
+    """Selects the records whose timestamps move a test's simulated clock forward. A real clock uses NONE."""
+
+    NONE = 0
+    # A record moves the clock only if it is near the latest time. The stream's `ahead` option sets the allowed
+    # distance.
+    NEAR = 1
+    ALL = 2
+
+
+@dataclass(slots=True)
+class EngineClock:
+    """The clock and the other resources that the tasks of an engine share.
+
+    With `once`, the program stops at the end of its input, and waiting does not advance the stream time.
+    """
+
+    now_ms: int = FUTURE
+    once: bool = False
+    follows: ClockMode = ClockMode.NONE
+    followed_ms: int = UNKNOWN
+    budget: WorkBudget = field(default_factory=WorkBudget)
+    user_loop: UserLoop = field(default_factory=UserLoop)
+    size_limit: SizeLimit = field(default_factory=SizeLimit)
+    costs: StepCosts = field(default_factory=StepCosts)
+    rebalances: int = 0
+    is_replay: bool = False  # true during a rebuild
+    checks_timers: bool = True  # whether this commit also runs the stages that have no new input
+    spans: ProgramSpans | None = None  # This and `causes` are None unless tracing is on.
+    causes: ResultCauses | None = None
+
+    def trace_with(self, tracer: Tracer, app: str, limit: int) -> None:
+        """Turn tracing on, before the engine is created. `limit` is the number of traces to remember."""
+        self.spans = ProgramSpans(tracer, app, limit)
+        self.causes = ResultCauses(self.spans, limit)
+
+    def repeat_round(self, now_ms: int) -> int:
+        """Return a number that changes whenever all tasks must resend their stream times.
+
+        Tasks resend their times at intervals, because a downstream task may have restarted and need them again. A run
+        with `--once` resends them only after a rebalance, because periodic messages could keep a slow program from ever
+        finishing.
+        """
+        return self.rebalances if self.once else now_ms // REPEAT_MS
+
+
+class StreamTime:
+    """Tracks the stream time of one source partition. `stored` is an earlier result of `encode`."""
+
+    def __init__(self, source: SourceNode, clock: EngineClock, stored: str = "") -> None:
+        shown, _, quiet = stored.partition("+")
+        self.shown = int(shown) if shown else UNKNOWN
+        self._source = source
+        self._clock = clock
+        self._earlier_quiet_ms = int(quiet or 0)  # how long the partition had been silent before the last restart
+        self._quiet_since_ms: int | None = None
+        self._quiet_ms = 0
+
+    def encode(self) -> str:
+        """Return the stream time and how long the partition has been silent, as text for the offset metadata."""
+        if self.shown == UNKNOWN:
+            return ""
+        quiet_ms = self._earlier_quiet_ms + self._quiet_ms
+        return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
+
+    def observe(self, timestamps: Timestamps) -> Timestamps:
+        """Advance by a batch's timestamps, and return the stream time at each record.
+
+        A record that is too far ahead of the clock gets FUTURE.
+        """
+        self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
+        running = np.maximum.accumulate(timestamps)
+        future = None
+        if running[-1] > self._clock.now_ms:
+            future, limit = self._future(timestamps)
+            running = np.minimum(np.maximum.accumulate(np.where(future, UNKNOWN, timestamps)), limit)
+        running = np.maximum(running, self.shown)
+        self.shown = int(running[-1])
+        return running if future is None else np.where(future, FUTURE, running)
+
+    def observe_past(self, timestamp: int) -> int:
+        """Do the same as `observe` for one timestamp that is not ahead of the clock."""
+        self._quiet_since_ms = None
+        self._quiet_ms = self._earlier_quiet_ms = 0
+        self.shown = max(timestamp, self.shown)
+        return self.shown
+
+    def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
+        """Return a mask of the records that are too far in the future, and the upper limit for the stream time."""
+        clock, ahead_ms = self._clock, self._source.ahead_ms
+        if clock.follows is ClockMode.NONE:
+            return timestamps > clock.now_ms + ahead_ms, clock.now_ms
+        future = np.zeros(len(timestamps), np.bool_)
+        latest = max(clock.now_ms, clock.followed_ms)
+        for index, timestamp in enumerate(timestamps.tolist()):
+            if clock.follows is ClockMode.NEAR and timestamp > latest + ahead_ms:
+                future[index] = True
+            else:
+                latest = max(latest, timestamp)
+        clock.followed_ms = latest
+        return future, latest
+
+    def wait(self, fetched_ms: int) -> None:
+        """Note an empty fetch at the high watermark."""
+        if self._quiet_since_ms is None:
+            self._quiet_since_ms = fetched_ms
+        self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
+
+    def progress(self) -> TimeProgress:
+        """Return the partition's stream time, and whether it is idle or has ended."""
+        idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
+        if self._quiet_since_ms is not None:
+            if self._clock.once:
+                return TimeProgress(self.shown, self.shown, empty, ended=True)
+            if idle_ms is not None and empty:
+                # In a test without a clock, an empty partition is idle at once.
+                if self._clock.follows is ClockMode.ALL:
+                    return TimeProgress(idle=True)
+                return TimeProgress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
+            if idle_ms is not None and self._quiet_ms >= idle_ms:
+                return TimeProgress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
+        return TimeProgress(self.shown, self.shown)

@@ -1,0 +1,58 @@
+"""The query interface of operators that hold a table. Queries run in other threads and see the last commit."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+from moldau.streams.execution.operator import OperatorContext
+from moldau.streams.state.keyed_store import prefix_end
+
+_DECODED_ROWS = 100
+
+
+class QueryableOperator(ABC):
+    """An operator whose committed rows can be queried by record key. A table without windows uses window 0."""
+
+    def windows(self) -> list[int]:
+        return []
+
+    def closed_before(self) -> int | None:
+        """Return the boundary of the closed windows. Every window with an earlier start has closed.
+
+        Return None if the input has always been idle.
+        """
+        return None
+
+    def get(self, key: bytes, window: int, /) -> Any:
+        """Return the row of a key, or None."""
+        return next((row for _, row in self.rows(window, key, key + b"\0")), None)
+
+    @abstractmethod
+    def rows(self, window: int, /, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        """Yield the keys with `start <= key < stop` and their rows, in the order of the keys' bytes."""
+
+
+class StoredTable(QueryableOperator):
+    """Serves the queries of a table that stores one entry for each row, under `prefix` and the row's key."""
+
+    def __init__(self, context: OperatorContext, prefix: bytes = b"") -> None:
+        self._context = context
+        self._prefix = prefix
+
+    @abstractmethod
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        """Return the row of each entry, or None for an entry without a row."""
+
+    def get(self, key: bytes, _window: int) -> Any:
+        stored = self._context.store.view.get(self._prefix + key)
+        return None if stored is None else self._decoded([stored])[0]
+
+    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        end = prefix_end(self._prefix) if stop is None else self._prefix + stop
+        entries = self._context.store.view.range(self._prefix + start, end)
+        while page := dict(islice(entries, _DECODED_ROWS)):
+            rows = zip(page, self._decoded(list(page.values())), strict=True)
+            yield from ((key.removeprefix(self._prefix), row) for key, row in rows if row is not None)

@@ -1,0 +1,39 @@
+"""Defines how far event time has advanced. Operators pass this on, and store it with their state."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+UNKNOWN = -(1 << 62)  # below every timestamp
+FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead of the clock
+
+
+class TimeProgress(NamedTuple):
+    """How far the time of a partition or a step has advanced.
+
+    `shown` is the time that the data has reached. Windows that end before it are final. `closing` also includes idle
+    time. Windows that end before it get a result, which may be corrected later. `ended` says that a run with `--once`
+    has read everything.
+
+    `read_ms` is a wall-clock time. All source records that existed at that time have been processed. It is sent only
+    to the steps that lead to a condition on now().
+    """
+
+    shown: int = UNKNOWN
+    closing: int = UNKNOWN
+    idle: bool = False
+    ended: bool = False
+    read_ms: int = UNKNOWN
+
+    def held_back(self, time: int) -> TimeProgress:
+        """Return this progress capped at `time`, for an operator that still has rows to emit for that time."""
+        return TimeProgress(min(self.shown, time), min(self.closing, time))
+
+
+def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
+    """Combine the progress of several partitions. An idle partition keeps no window open."""
+    active = [time.closing for time in sources if not time.idle]
+    closing = min(active) if active else max(time.closing for time in sources)
+    ended, read_ms = all(time.ended for time in sources), min(time.read_ms for time in sources)
+    return TimeProgress(min(time.shown for time in sources), closing, not active, ended, read_ms)

@@ -1,0 +1,48 @@
+"""What the balancer's status says for given metadata and reports."""
+
+from types import SimpleNamespace
+
+from moldau.core.placement.config import BalancerConfig
+from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+from moldau.core.services.balancer.balancer import REPORT_WAIT_MS, Balancer, Findings
+from moldau.core.services.balancer.report import balancer_status
+from tests.support.metadata.images import replayed
+from tests.support.metadata.moves import cluster, moved
+
+
+def balancer_of(image, unreported=()):
+    loads = SimpleNamespace(of=lambda broker: None if broker.id in unreported else BrokerLoadReport())
+    controller = SimpleNamespace(
+        latest=image, writer=SimpleNamespace(active=True), membership=SimpleNamespace(loads=loads)
+    )
+    env = SimpleNamespace(clock=SimpleNamespace(monotonic_ms=lambda: 0))
+    return Balancer(env, controller, lambda: BalancerConfig(enabled=True))
+
+
+def test_partitions_that_their_preferred_replica_could_lead_are_counted():
+    image = cluster(t=[[1, 2]] * 4)
+    topic_id = image.topics_by_name["t"].id
+    changes = [PartitionChangeRecord(n, topic_id, leader=2, isr=isr) for n, isr in enumerate(([1, 2], [1, 2], [2]))]
+    balancer = balancer_of(replayed(image, changes))
+    balancer.findings = Findings()
+    summary = balancer_status(balancer).summary
+    assert summary.startswith("2 partitions are not led by their preferred replica. `moldau cluster elect`")
+
+
+def test_the_size_of_an_operators_running_move_is_that_of_its_source():
+    image = moved(cluster(t=[[1]]), [2])
+    balancer = balancer_of(image)
+    balancer.moves.sizes = lambda: {(image.topics_by_name["t"].id, 0): {1: 500, 2: 200}}
+    (move,) = balancer_status(balancer).running
+    assert (move.bytes, move.bytes_left) == (500, 300)
+
+
+def test_it_pauses_for_a_broker_without_load_although_other_brokers_come_and_go():
+    balancer = balancer_of(cluster(3), unreported={3})
+    balancer.tick(0)
+    assert balancer_status(balancer).state == "planning"
+    balancer.controller.latest = cluster(4)
+    balancer._env.clock.monotonic_ms = lambda: REPORT_WAIT_MS
+    balancer.tick(REPORT_WAIT_MS)
+    assert balancer_status(balancer).state == "paused"
