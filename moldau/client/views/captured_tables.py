@@ -23,7 +23,11 @@ _RESERVED = ("public", "main", "memory", "temp", "system", "pg_catalog", "inform
 OPAQUE_TYPES = (
     "citext",
     "cidr",
+    "macaddr",
+    "macaddr8",
+    "hstore",
     "ltree",
+    "tsvector",
     "timetz",
     "int4range",
     "int8range",
@@ -44,7 +48,7 @@ class ColumnRename(NamedTuple):
 
 
 class SourceType(NamedTuple):
-    """A column's type in PostgreSQL, or that of its elements. Only an enum has `labels`, which are in sort order."""
+    """A column's type in its database, or that of its elements. Only an enum has `labels`, which are in sort order."""
 
     name: str
     labels: tuple[str, ...] = ()

@@ -60,9 +60,10 @@ def declaration_of(
     now_ms: int,
 ) -> TableDeclaration:
     """Return the declaration that replaces `stored`. `converters` are those of the key and the value."""
-    columns = {name: sql_type(field) for name, field in layout.value.fields["after"].fields.items()}
-    renames = all_renames(layout.renames, stored, now_ms)
     source_types = source.history.source_types.get(table, {})
+    fields = layout.value.fields["after"].fields
+    columns = {name: sql_type(field, source_types.get(name)) for name, field in fields.items()}
+    renames = all_renames(layout.renames, stored, now_ms)
     # A missing column was not dropped, unless the renames say so.
     if stored is not None and not layout.is_complete and renames == stored.renames:
         kept = {name: kind for name, kind in stored.columns.items() if source.columns.match(f"{table}.{name}")}

@@ -38,10 +38,12 @@ _BY_NAME = {
 }
 
 
-def sql_type(schema: Schema) -> str:
+def sql_type(schema: Schema, source: SourceType | None) -> str:
     """Return a field's SQL type. Structs and maps, such as geometries, are JSON."""
     if schema.type == "array" and schema.items is not None:
-        return f"{sql_type(schema.items)}[]"
+        return f"{sql_type(schema.items, source)}[]"
+    if source == SourceType("hstore"):  # the operators of JSON would give other results than hstore's
+        return "VARCHAR"
     if schema.type == "decimal":
         return _decimal(int(schema.parameters.get(PRECISION, _DIGITS_MAX)), schema.scale or 0)
     return _BY_NAME.get((schema.name or "").rpartition(".")[2]) or _BY_TYPE.get(schema.type, "JSON")
@@ -53,6 +55,14 @@ def source_type(name: str, modifier: int, labels: Sequence[str] | None) -> Sourc
         return SourceType(name, tuple(labels))
     loses_scale = name == "numeric" and (modifier < 0 or modifier >> 16 > _DIGITS_MAX)
     return SourceType(name) if loses_scale or name in ("bpchar", "inet", "json", *OPAQUE_TYPES) else None
+
+
+def mysql_source_type(name: str, members: tuple[str, ...]) -> SourceType | None:
+    """Return what a declaration says about a type of MySQL, or None if its SQL type behaves in the same way."""
+    if name != "enum":
+        return None
+    # Without strict mode, MySQL stores an invalid value as the empty string, which sorts first.
+    return SourceType(name, members if "" in members else ("", *members))
 
 
 def _decimal(precision: int, scale: int) -> str:

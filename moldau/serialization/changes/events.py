@@ -84,7 +84,9 @@ class ChangeEventReader:
     `on_layout` is called for each new row layout. It receives the fields for which a column was found, and the names of
     all columns.
 
-    If `unreadable_value` is given, it replaces a value that cannot be converted, and the event stays valid.
+    Pass `unreadable_value` if the caller applies the columns' types later. It replaces a value that cannot be
+    converted, and the event stays valid. A duration then stays in microseconds, because a timedelta would turn 24 hours
+    into a day.
     """
 
     read: PayloadReader
@@ -179,9 +181,14 @@ class ChangeEventReader:
         matches = {fields.get(spelled, spelled): column for spelled, column in matches.items()}
         if report is not None:
             report(matches, columns)
-        return [
-            (field, name, conversion(types.of(name), self.fields.get(field, _ANY))) for field, name in matches.items()
-        ]
+        return [(field, name, self._conversion(types.of(name), field)) for field, name in matches.items()]
+
+    def _conversion(self, column: ColumnType, field: str) -> Conversion | None:
+        """Return the function that converts a column's values for a field, or None if they stay as they are."""
+        scalar = column.items if column.name == "array" and column.items else column
+        if self.unreadable_value is not None and scalar.name == "MicroDuration":
+            return None
+        return conversion(column, self.fields.get(field, _ANY))
 
 
 def _valid_time(time_ms: object) -> int | None:

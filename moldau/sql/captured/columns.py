@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from duckdb.sqltypes import VARCHAR, DuckDBPyType
 
 from moldau.client.views.captured_tables import TableDeclaration
+from moldau.serialization.changes.cell_rules import DAY_US
 from moldau.serialization.changes.column_types import ColumnType
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
@@ -24,7 +25,7 @@ from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 from moldau.sql.views.column_types import example_row, parsed_type
 from moldau.streams.columnar.columns import to_column
 from moldau.streams.sql.syntax.errors import SqlError
-from moldau.streams.sql.topics.value_readers import is_json, value_reader
+from moldau.streams.sql.topics.value_readers import value_reader
 from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
 from moldau.streams.sql.values.types import TIMESTAMPTZ, field_type
 
@@ -35,8 +36,13 @@ NOTES = "notes"
 ROUNDED = "rounded"
 
 _JSON_TEXT = ColumnType("Json", items=ColumnType("Json"))  # tells a JSON column's reader to parse strings
+_JSON_AS_TEXT = {"JSON": VARCHAR, "JSON[]": duckdb.list_type(VARCHAR)}
 _SIGNS = {"infinity": 1, "-infinity": -1}
 _INFINITIES = {"date": 2**31 - 1, "timestamp": 2**63 - 1, TIMESTAMPTZ: 2**63 - 1}  # as DuckDB stores them
+_LOST_DAYS = (
+    "its records do not tell hours from days and months; set interval.handling.mode=string, and send the connector a "
+    "snapshot signal for the table"
+)
 _ZERO_DATE = "0000-00-00"  # MySQL's value for "no date"
 
 
@@ -126,7 +132,26 @@ class TableColumns:
 
 def _reader(kind: DuckDBPyType, on_rounding: Callable[[], None]) -> Callable[[Any, ColumnType], Any]:
     """Return the function that converts a column's values. JSON keeps the text that the database has sent."""
-    return value_reader(VARCHAR if is_json(kind) else kind, UTC, on_rounding=on_rounding)
+    read = value_reader(_JSON_AS_TEXT.get(str(kind), kind), UTC, on_rounding=on_rounding)
+    if str(kind) == "INTERVAL":
+        return lambda value, types: read(_interval_text(value), types)
+    if str(kind) == "INTERVAL[]":
+        return lambda value, types: read(_interval_texts(value), types)
+    return read
+
+
+def _interval_text(value: Any) -> Any:
+    """Return a number of microseconds as an interval without days. Any other interval arrives as text."""
+    return f"{value} microseconds" if type(value) is int else value
+
+
+def _interval_texts(values: Any) -> Any:
+    """Convert an array's numbers of microseconds to intervals. Raise ValueError if one may include days or months."""
+    if type(values) is not list:
+        return values
+    if any(type(value) is int and abs(value) >= DAY_US for value in values):
+        raise ValueError(_LOST_DAYS)
+    return [_interval_text(value) for value in values]
 
 
 def _arrow_type(kind: DuckDBPyType) -> pa.DataType:

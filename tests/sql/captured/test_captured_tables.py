@@ -160,6 +160,35 @@ def test_the_port_has_the_types_and_values_of_postgresql(shop, database, ports):
     assert halves == [(1.5,), (1,)]
 
 
+def test_values_are_exact_or_rejected_in_the_postgres_dialect(shop, ports):
+    shop.capture(
+        "CREATE EXTENSION IF NOT EXISTS hstore",
+        """CREATE TABLE t (id int PRIMARY KEY, span interval, short interval[], long interval[], docs json[],
+            tags hstore, mac macaddr);
+        INSERT INTO t VALUES (1, '36 hours', '{2 hours,NULL}', '{1 mon}', '{"[1,  2]"}', 'a=>1', '08:00:2b:01:02:03');
+        INSERT INTO t (id, span) VALUES (2, '-24 hours'), (3, '1 day'), (4, '1 mon -3 days 25:00:00.5')""",
+    )
+    query = "SELECT span::text, extract(day FROM span), short::text, docs::text FROM {}.t ORDER BY id"
+    assert ports[1].execute(query.format(shop.prefix)).fetchall() == shop.run(query.format("public"))
+    rejected = {"long": "interval.handling.mode=string", "tags -> 'a'": "hstore", "mac = '08002B010203'": "macaddr"}
+    for value, problem in rejected.items():
+        with pytest.raises(psycopg.Error, match=problem):
+            ports[1].execute(f"SELECT {value} FROM {shop.prefix}.t")
+
+
+def test_enums_of_mysql_sort_in_the_order_of_their_labels(shop, ports, binlog_mysql):
+    use_mysql(shop, binlog_mysql)
+    creation = "CREATE TABLE t (id int PRIMARY KEY, state enum('new', 'a,b', 'done'))"
+    steps = [
+        [creation, "INSERT INTO t VALUES (1, 'done'), (2, 'new'), (3, 'a,b')", "INSERT IGNORE INTO t VALUES (4, '?')"],
+        ["ALTER TABLE t MODIFY state enum('new', 'a,b', 'done', 'closed')", "INSERT INTO t VALUES (5, 'closed')"],
+    ]
+    for statements in steps:
+        shop.capture(*statements)
+        ours = ports[1].execute(f"SELECT * FROM {shop.prefix}.t ORDER BY state").fetchall()
+        assert ours == list(shop.run("SELECT * FROM t ORDER BY state"))
+
+
 @pytest.mark.parametrize(
     "converter",
     [

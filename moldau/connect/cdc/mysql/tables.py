@@ -12,11 +12,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from moldau.connect.cdc import events, schemas
-from moldau.connect.cdc.mysql.columns import Table
+from moldau.connect.cdc.mysql.columns import Column, Table
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.mysql.values.type_mapping import Inexact, cell_text, mapped
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.schemas import INT32, INT64, STRING, optional
+from moldau.connect.cdc.sql_types import mysql_source_type
 from moldau.connect.cdc.transactions import TransactionMetadata
 from moldau.connect.records import Schema
 from moldau.connect.source_texts import InexactRow
@@ -49,6 +50,11 @@ def source_block(
     return {**common, **specific, "thread": None, "query": None, **more}
 
 
+def _event_column(column: Column, schema: Schema) -> events.Column:
+    declared = mysql_source_type(column.type, column.members)
+    return events.Column(column.name, schema, column.type_name, column.length, column.scale, source_type=declared)
+
+
 class CapturedTable:
     """Converts a table's rows, for one version of its columns. `is_read` means that the rows come from a snapshot."""
 
@@ -68,10 +74,7 @@ class CapturedTable:
         types = [
             mapped(settings, table.id, column, padded=not is_read or column.name in key) for column in table.columns
         ]
-        columns = [
-            events.Column(column.name, schema, column.type_name, column.length, column.scale)
-            for column, (schema, _) in zip(table.columns, types, strict=True)
-        ]
+        columns = [_event_column(column, schema) for column, (schema, _) in zip(table.columns, types, strict=True)]
         self.events = events.TableEvents(settings, table.id, columns, table.key, source_schema(settings), transactions)
         self.used = {field.at for field in (*self.events.fields, *self.events.key_fields)}
         self._unwarned_keys = {field.at for field in self.events.key_fields}
