@@ -70,8 +70,11 @@ _SCALARS = (
     PostgresType(3802, "jsonb", "jsonb", "JSON", -1, 3807),
 )
 TYPES_BY_OID = {kind.oid: kind for scalar in _SCALARS for kind in (scalar, scalar.array())}
+# Only a result column in the postgres dialect has this type. A parameter cannot be decoded from its binary format.
+_INET = PostgresType(869, "inet", "inet", "VARCHAR", -1, 1041)
+ALL_TYPES = (*TYPES_BY_OID.values(), _INET, _INET.array())
 _BY_POSTGRES_NAME = {
-    POSTGRES_PREFIX + (f"{kind.element.name}[]" if kind.element else kind.name): kind for kind in TYPES_BY_OID.values()
+    POSTGRES_PREFIX + (f"{kind.element.name}[]" if kind.element else kind.name): kind for kind in ALL_TYPES
 }
 _BY_DUCKDB_TYPE = {kind.duckdb_type: kind for kind in reversed(_SCALARS)}
 # Catalog queries also have these types, which DuckDB lacks.

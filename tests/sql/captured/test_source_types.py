@@ -39,11 +39,14 @@ SAME = [
     "SELECT length(code), octet_length(code), code LIKE '%1', coalesce(code, '-'), lower(code) FROM shop.t ORDER BY id",
     "SELECT string_agg(DISTINCT code, ','), count(DISTINCT s) FROM shop.t",
     "SELECT cost, round(cost, 2)::text, doc::text, span::text FROM shop.t ORDER BY id",
+    "SELECT id, lower(span) <= 9 AND 9 < upper(span) FROM shop.t ORDER BY lower(span), id",
+    "SELECT ip BETWEEN '10.0.0.0' AND '10.0.0.9', code = 'C1 '::varchar FROM shop.t ORDER BY id",
 ]
 REJECTED = {
     "SELECT 'at ' || cost FROM shop.t": "fix them with round",
-    "SELECT id FROM shop.t ORDER BY span": "int4range .* cast it to text",
-    "SELECT lower(span) FROM shop.t": "int4range .* cast it to text",
+    "SELECT id FROM shop.t ORDER BY span": "int4range .* use its bounds",
+    "SELECT span @> 10 FROM shop.t": "int4range .* use its bounds",
+    "SELECT ip << '10.0.0.0/8' FROM shop.t": "inet .* BETWEEN",
 }
 
 
@@ -73,6 +76,56 @@ def test_columns_compare_and_print_by_their_source_types(shop, port):
     for query, advice in REJECTED.items():
         with pytest.raises(psycopg.NotSupportedError, match=advice):
             rows(shop, port, query)
+
+
+def test_padding_is_ignored_when_columns_of_different_lengths_are_combined(shop, port):
+    shop.capture(
+        "CREATE TABLE t (id int PRIMARY KEY, short char(2), long char(4))",
+        "INSERT INTO t VALUES (1, 'a', 'a'), (2, 'a', 'b'), (3, NULL, 'a'), (4, 'c', NULL)",
+    )
+    queries = [
+        f"SELECT short::text FROM (SELECT short FROM shop.t {operator} SELECT long FROM shop.t) u ORDER BY 1"
+        for operator in ("UNION", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL")
+    ]
+    both = "(SELECT short AS c FROM shop.t UNION ALL SELECT long FROM shop.t) u"
+    queries += [
+        "SELECT short FROM shop.t EXCEPT SELECT long FROM shop.t",
+        "SELECT count(*) FROM (SELECT short FROM shop.t UNION SELECT 'a') u",
+        "SELECT count(*) FROM shop.t GROUP BY coalesce(short, long) ORDER BY coalesce(short, long)",
+        f"SELECT c::text, count(*), sum(octet_length(c)) FROM {both} GROUP BY c ORDER BY c",
+        f"SELECT count(*) OVER (PARTITION BY c) FROM {both} ORDER BY c",
+        f"SELECT count(DISTINCT c), cardinality(array_agg(DISTINCT c)) FROM {both}",
+        f"SELECT (mode() WITHIN GROUP (ORDER BY c))::text FROM {both}",
+        f"SELECT count(*) FROM (SELECT DISTINCT c FROM {both}) d",
+    ]
+    assert_same(shop, port, queries)
+
+
+def test_result_columns_have_their_source_types(shop, port):
+    addresses = "{1.2.3.4/8, ::, 2001:db8::a:1/64, fe80::, 1:2:3:4:5:6:7:8, ::ffff:1.2.3.4, NULL}"
+    shop.capture(TABLE, f"ALTER TABLE t ADD ips inet[] DEFAULT '{addresses}'")
+    query = (
+        "SELECT code, ip, ips, code::varchar, s::varchar(3), id::varchar, pg_typeof(ip)::text FROM shop.t ORDER BY id"
+    )
+    expected = shop.run(query.replace("shop", "public"))
+    for binary in (False, True):
+        cursor = port.execute(query.replace("shop", shop.prefix), binary=binary)
+        names = [psycopg.postgres.types[column.type_code].name for column in cursor.description]
+        assert names == ["bpchar", "inet", "inet", "varchar", "varchar", "varchar", "text"]
+        assert cursor.fetchall() == expected
+    assert rows(shop, port, "SELECT id FROM shop.t WHERE ip = %s", ["::1"]) == [(3,)]
+
+
+def test_the_bounds_of_ranges_can_be_read(shop, port):
+    shop.capture(
+        "CREATE TABLE t (id int PRIMARY KEY, n numrange, big int8range, d daterange, ts tsrange, tz tstzrange)",
+        """INSERT INTO t VALUES (1, '(-1.5,2]', '[1,5]', '[2024-01-01,infinity)', '[2024-01-01 10:00,)',
+            '(,2024-01-01 10:00:00.5+02]'), (2, 'empty', '(,)', 'empty', NULL, '[2024-01-01,2024-02-01)')""",
+    )
+    reads = "lower({0}), upper({0}) > lower({0}), isempty({0}), "
+    reads += "lower_inc({0}), upper_inc({0}), lower_inf({0}), upper_inf({0})"
+    queries = [f"SELECT {reads.format(column)} FROM shop.t ORDER BY id" for column in ("n", "big", "d", "ts", "tz")]
+    assert_same(shop, port, [*queries, "SELECT upper(n), upper(big), upper(tz) FROM shop.t ORDER BY id"])
 
 
 def test_a_new_label_has_an_order_after_a_snapshot(shop, port):

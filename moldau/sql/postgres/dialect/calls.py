@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from sqlglot import exp
 
 from moldau.sql.postgres.dialect.context import unchanged
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
-from moldau.sql.postgres.dialect.expressions import condition, number, resolved, translate
+from moldau.sql.postgres.dialect.expressions import condition, number, resolved, translate, translate_node
+from moldau.sql.postgres.dialect.groups import is_aggregate
 from moldau.sql.postgres.dialect.model import (
     DATE,
     FLOAT4,
     FLOAT8,
     INT4,
     INTERVAL,
-    JSONB,
     NAME,
-    TEXT,
     TIME,
     TIMESTAMP,
     TIMESTAMPTZ,
@@ -30,11 +31,11 @@ from moldau.sql.postgres.dialect.model import (
 from moldau.sql.postgres.dialect.names import KEYWORD_FUNCTIONS, row_of, trim_function
 from moldau.sql.postgres.dialect.overloads import choose
 from moldau.sql.postgres.dialect.parsing import LAMBDA, excerpt, require_only
-from moldau.sql.postgres.dialect.predicates import as_json, comparable, operation, repeatable, unified
+from moldau.sql.postgres.dialect.predicates import as_json, comparable, one_of, operation, repeatable, unified
 from moldau.sql.postgres.dialect.rules.rejected import REJECTED
 from moldau.sql.postgres.dialect.scopes import Column, Scope
-from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key
-from moldau.sql.postgres.dialect.table import RULES, Call
+from moldau.sql.postgres.dialect.source_types import group_key, has_sort_key, sort_key
+from moldau.sql.postgres.dialect.table import RULES, VOLATILE, Call
 from moldau.sql.postgres.dialect.type_names import rounded_time
 from moldau.sql.postgres.dialect.windows import order_by, over
 from moldau.sql.tables import quoted
@@ -52,6 +53,8 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
     if isinstance(node, exp.Window):
         suffix = over(node, scope)
         node = node.this
+    elif scope.groups and is_aggregate(node):
+        scope = scope.ungrouped()
     if isinstance(node, exp.Filter):
         suffix = f" FILTER (WHERE {condition(node.expression.this, scope)}){suffix}"
         node = node.this
@@ -72,10 +75,10 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
         nodes[:1] = nodes[0].expressions
     name = node.name.lower()
     arguments = _arguments(name, nodes + sorted_nodes, scope)
-    if is_distinct and name == "count" and [argument.type for argument in arguments] == [JSONB]:
-        arguments = [Value(f"py_jsonb_identity({arguments[0]})", TEXT)]
-    elif is_distinct:
+    if is_distinct:
         arguments = list(map(comparable, arguments))
+    if name == "grouping" or (is_distinct and name == "count"):
+        arguments = [replace(argument, sql=group_key(argument)) for argument in arguments]
     return Call(name, tuple(arguments), scope.context, is_distinct, order, suffix)
 
 
@@ -123,7 +126,7 @@ def _interval_arguments(nodes: list[exp.Expr], scope: Scope) -> list[Value]:
     return list(arguments.values())
 
 
-@translate.register
+@translate_node.register
 def _call(node: exp.Anonymous | exp.Window | exp.Filter | exp.WithinGroup, scope: Scope) -> Value:
     if isinstance(node, exp.Anonymous) and node.name.lower() == "array" and len(node.expressions) == 1:
         return _array_of_query(node.expressions[0], scope)
@@ -150,13 +153,10 @@ def element_type(kind: Type) -> Type:
 def _construct(call: Call, scope: Scope) -> Value | None:
     """Translate what is written like a call, but is part of PostgreSQL's grammar. Return None for a real call."""
     match call.name, call.arguments:
-        case "coalesce" | "greatest" | "least", [_, *_]:
-            values = unified(call.arguments, scope)
-            if call.name != "coalesce":
-                comparable(values[0])
-            if call.name != "coalesce" and (values[0].type == INTERVAL or has_sort_key(values[0].type)):
-                return _extreme(values, ">" if call.name == "greatest" else "<")
-            return Value(f"{call.name}({', '.join(map(str, values))})", values[0].type)
+        case "coalesce", [_, *_]:
+            return one_of(unified(call.arguments, scope), lambda branches: f"coalesce({', '.join(branches)})")
+        case "greatest" | "least", [_, *_]:
+            return _extreme(call.name, unified(call.arguments, scope))
         case "nullif", [left, right]:
             return _nullif(left, right, scope)
         case "row", [_, *_]:
@@ -170,7 +170,19 @@ def _construct(call: Call, scope: Scope) -> Value | None:
     return None
 
 
-def _extreme(values: list[Value], operator: str) -> Value:
+def _extreme(name: str, values: list[Value]) -> Value:
+    """Translate greatest or least. Of equal numerics, PostgreSQL prints the first."""
+    kind = comparable(values[0]).type
+    if kind == INTERVAL or has_sort_key(kind):
+        return _extreme_by_key(values, ">" if name == "greatest" else "<")
+    sql = f"{name}({', '.join(map(str, values))})"
+    if VOLATILE.search(sql) or not all(value.text for value in values):
+        return Value(sql, kind)
+    whens = " ".join(f"WHEN {value} THEN {value.text}" for value in values)
+    return Value(sql, kind, text=f"(CASE {sql} {whens} END)")
+
+
+def _extreme_by_key(values: list[Value], operator: str) -> Value:
     """Translate greatest or least by comparing sort keys. In DuckDB's functions, 1 month would exceed 45 days."""
     kind = values[0].type
     is_better = f"{sort_key(Value('pg_next', kind))} {operator} {sort_key(Value('pg_best', kind))}"
@@ -186,7 +198,7 @@ def _nullif(left: Value, right: Value, scope: Scope) -> Value:
         left = scope.context.cast(left, TYPES[rule.parameters[0]])
     elif left.type == UNKNOWN:
         left = scope.context.cast(left, right.type)
-    return Value(f"(CASE WHEN {is_equal} THEN NULL ELSE {left} END)", left.type)
+    return one_of([left], lambda branches: f"(CASE WHEN {is_equal} THEN NULL ELSE {branches[0]} END)")
 
 
 def _array_of_query(node: exp.Expr, scope: Scope) -> Value:
@@ -208,16 +220,16 @@ def _keyword_function(node: exp.Expr, scope: Scope) -> Value:
 
 
 for _node_class in KEYWORD_FUNCTIONS:
-    translate.register(_node_class, _keyword_function)
+    translate_node.register(_node_class, _keyword_function)
 
 
-@translate.register
+@translate_node.register
 def _extract(node: exp.Extract, scope: Scope) -> Value:
     field = string(node.name) if isinstance(node.this, exp.Var) else translate(node.this, scope)
     return scope.context.call("extract", field, translate(node.expression, scope))
 
 
-@translate.register
+@translate_node.register
 def _call_with_keywords(
     node: exp.AtTimeZone | exp.Substring | exp.StrPosition | exp.Overlay | exp.Trim, scope: Scope
 ) -> Value:

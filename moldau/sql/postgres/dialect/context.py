@@ -14,17 +14,19 @@ from moldau.sql.postgres.dialect.model import (
     UNKNOWN,
     Type,
     Value,
+    exact_text,
     named_type,
     numeric,
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
-from moldau.sql.postgres.dialect.source_types import cast_to_text, printed, reject_opaque
+from moldau.sql.postgres.dialect.source_types import RANGE_BOUNDS, cast_to_text, printed, reject_opaque
 from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Context, Rule
 
 _EXPRESSION_CHARACTERS_MAX = 16 << 20
 # These functions and operators see the padding of a char(n).
 _WITH_PADDING = ("~~", "~~*", "!~~", "!~~*", "~", "~*", "!~", "!~*", "octet_length")
+_NETWORK_OPERATORS = ("<<", "<<=", ">>", ">>=", "&&")
 
 
 class QueryContext(Context):
@@ -50,6 +52,9 @@ class QueryContext(Context):
         if rule is None:
             for argument in call.arguments:
                 reject_opaque(argument.type)
+            if call.name in _NETWORK_OPERATORS and any(argument.type.name == "inet" for argument in call.arguments):
+                advice = "compare with a network's first and last address, as in ip BETWEEN '10.0.0.0' AND '10.0.0.255'"
+                raise unsupported(f"{call.name} for the type inet", advice)
             raise mismatch(_no_match(call))
         element = self._element_type(call, rule)
         polymorphic = {"anyelement": element, "anyarray": element.array(), "record": Type("native", "STRUCT")}
@@ -104,7 +109,11 @@ class QueryContext(Context):
 
     def unify(self, values: Sequence[Value]) -> list[Value]:
         kind = self.common_type(values)
-        return [self.cast(value, kind) for value in values]
+        converted = [self.cast(value, kind) for value in values]
+        if not kind.is_padded:
+            return converted
+        texts = [exact_text(self.cast(value, NUMERIC)) for value in values]
+        return [replace(value, text=text) for value, text in zip(converted, texts, strict=True)]
 
     def common_type(self, values: Sequence[Value]) -> Type:
         """Return the common type of values. A numeric also has room for the digits of string literals."""
@@ -172,5 +181,9 @@ def _no_match(call: Call) -> str:
     message = f"No function or operator {call.name}({types}) is supported in the postgres dialect"
     if is_operator(call.name) or call.name not in RULES:
         return f"{message}; check the types, and add a cast"
-    signatures = " or ".join(f"({', '.join(rule.parameters)})" for rule in RULES[call.name])
+    # No cast gives a range, so such a signature would be useless advice.
+    rules = [rule for rule in RULES[call.name] if RANGE_BOUNDS.keys().isdisjoint(rule.parameters)]
+    if not rules:
+        return f"{message}; it needs a range column of a captured table"
+    signatures = " or ".join(f"({', '.join(rule.parameters)})" for rule in rules)
     return f"{message}; cast the arguments to {signatures}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import singledispatch
 
@@ -74,9 +75,21 @@ _PREFIX: dict[type[exp.Expr], str] = {exp.BitwiseNot: "~", exp.Abs: "@", exp.Sqr
 _INT4_MAX = 2**31 - 1
 
 
-@singledispatch
 def translate(node: exp.Expr, scope: Scope) -> Value:
-    """Translate an expression."""
+    """Translate an expression. After GROUP BY, a key has the value that the scope's `groups` give it."""
+    if isinstance(node, exp.Column):  # a subquery can use the columns by which an enclosing query groups
+        value = translate_node(node, scope)
+        for level in scope.levels():
+            value = level.grouped(value)
+        return value
+    if scope.groups and (key := scope.groups.get(translate_node(node, scope.ungrouped()).sql)):
+        return key
+    return translate_node(node, scope)
+
+
+@singledispatch
+def translate_node(node: exp.Expr, scope: Scope) -> Value:
+    """Translate an expression by the function that is registered for its kind of node."""
     if type(node) in _BINARY:
         return _binary(node, scope)
     if type(node) not in _PREFIX:
@@ -141,14 +154,14 @@ def _quantified(symbol: str, quantifier: str, left: Value, right: exp.Expr, scop
     return predicates.over_array(symbol, quantifier, left, translate(right, scope), scope)
 
 
-@translate.register
+@translate_node.register
 def _literal(node: exp.Literal | exp.ByteString | exp.RawString | exp.UnicodeString, scope: Scope) -> Value:
     if isinstance(node, exp.UnicodeString) and ("\\" in node.name or node.args.get("escape")):
         raise unsupported("an escape in U&'...'", "write E'\\uXXXX'")
     return number(node.name, scope) if node.is_number else string(node.name)
 
 
-@translate.register
+@translate_node.register
 def _keyword(node: exp.Null | exp.Boolean, _scope: Scope) -> Value:
     if isinstance(node, exp.Null):
         return NULL
@@ -156,7 +169,7 @@ def _keyword(node: exp.Null | exp.Boolean, _scope: Scope) -> Value:
     return Value(text, BOOL, text)
 
 
-@translate.register
+@translate_node.register
 def _parameter(node: exp.Parameter, scope: Scope) -> Value:
     value = scope.binding.parameters.get(int(node.name)) if node.name.isdecimal() else None
     if value is None:
@@ -164,24 +177,24 @@ def _parameter(node: exp.Parameter, scope: Scope) -> Value:
     return value
 
 
-@translate.register
+@translate_node.register
 def _column(node: exp.Column, scope: Scope) -> Value:
     return resolve(node, scope).value
 
 
-@translate.register
+@translate_node.register
 def _parentheses(node: exp.Paren, scope: Scope) -> Value:
     return translate(node.this, scope)
 
 
-@translate.register
+@translate_node.register
 def _field(node: exp.Dot, scope: Scope) -> Value:
     if not isinstance(node.expression, exp.Identifier):
         raise unsupported(excerpt(node))
     return field_of(translate(node.this, scope), name_of(node.expression), scope)
 
 
-@translate.register
+@translate_node.register
 def _sign(node: exp.Neg | exp.Pos, scope: Scope) -> Value:
     operand = node.this.unnest()
     if isinstance(node, exp.Neg) and isinstance(operand, exp.Literal) and operand.is_number:
@@ -189,23 +202,23 @@ def _sign(node: exp.Neg | exp.Pos, scope: Scope) -> Value:
     return scope.context.call("-" if isinstance(node, exp.Neg) else "+", translate(node.this, scope))
 
 
-@translate.register
+@translate_node.register
 def _duckdb_operator(node: exp.IntDiv | exp.Glob, scope: Scope) -> Value:
     symbol = "GLOB" if isinstance(node, exp.Glob) else "//"
     return scope.bound(f"({translate(node.this, scope)} {symbol} {translate(node.expression, scope)})")
 
 
-@translate.register
+@translate_node.register
 def _junction(node: exp.And | exp.Or, scope: Scope) -> Value:
     return junction(node.key.upper(), [condition(operand, scope) for operand in node.flatten(unnest=False)])
 
 
-@translate.register
+@translate_node.register
 def _negation(node: exp.Not, scope: Scope) -> Value:
     return Value(f"(NOT {condition(node.this, scope)})", BOOL)
 
 
-@translate.register
+@translate_node.register
 def _is(node: exp.Is, scope: Scope) -> Value:
     is_negated = bool(node.args.get("negate"))
     if isinstance(node.expression, exp.Null):
@@ -214,13 +227,13 @@ def _is(node: exp.Is, scope: Scope) -> Value:
     return Value(f"({condition(node.this, scope)} {test} {condition(node.expression, scope)})", BOOL)
 
 
-@translate.register
+@translate_node.register
 def _is_distinct(node: exp.NullSafeEQ | exp.NullSafeNEQ, scope: Scope) -> Value:
     is_same = predicates.is_same(translate(node.this, scope), translate(node.expression, scope), scope)
     return is_same if isinstance(node, exp.NullSafeEQ) else Value(f"(NOT {is_same})", BOOL)
 
 
-@translate.register
+@translate_node.register
 def _between(node: exp.Between, scope: Scope) -> Value:
     require_only(node, "this", "low", "high", "symmetric")
     value, low, high = (translate(node.args[part], scope) for part in ("this", "low", "high"))
@@ -235,12 +248,12 @@ def _between(node: exp.Between, scope: Scope) -> Value:
     return is_within(low, high)
 
 
-@translate.register
+@translate_node.register
 def _overlaps(node: exp.Overlaps, scope: Scope) -> Value:
     return predicates.overlaps(translate(node.this, scope), translate(node.expression, scope), scope)
 
 
-@translate.register
+@translate_node.register
 def _in(node: exp.In, scope: Scope) -> Value:
     require_only(node, "this", "expressions", "query", "field")
     value = translate(node.this, scope)
@@ -251,7 +264,7 @@ def _in(node: exp.In, scope: Scope) -> Value:
     return predicates.in_list(value, [translate(item, scope) for item in node.expressions], scope)
 
 
-@translate.register
+@translate_node.register
 def _escaped_match(node: exp.Escape | exp.SimilarTo, scope: Scope) -> Value:
     match = node.this if isinstance(node, exp.Escape) else node
     escape = translate(node.expression, scope) if isinstance(node, exp.Escape) else string("\\")
@@ -263,7 +276,7 @@ def _escaped_match(node: exp.Escape | exp.SimilarTo, scope: Scope) -> Value:
     return Value(f"(NOT {result})", BOOL) if match.args.get("negate") else result
 
 
-@translate.register
+@translate_node.register
 def _case(node: exp.Case | exp.If, scope: Scope) -> Value:
     branches = node.args.get("ifs") or [node]
     if isinstance(node, exp.Case) and node.this:
@@ -273,11 +286,15 @@ def _case(node: exp.Case | exp.If, scope: Scope) -> Value:
         tests = [condition(branch.this, scope) for branch in branches]
     default = translate(node.args.get("default") or node.args.get("false") or exp.Null(), scope)
     default, *results = unified([default, *(translate(branch.args["true"], scope) for branch in branches)], scope)
-    whens = " ".join(f"WHEN {test} THEN {result}" for test, result in zip(tests, results, strict=True))
-    return Value(f"(CASE {whens} ELSE {default} END)", default.type)
+    whens = [f"WHEN {test} THEN" for test in tests]
+
+    def choice(branches: Sequence[str]) -> str:
+        return f"(CASE {' '.join(map('{} {}'.format, [*whens, 'ELSE'], branches))} END)"
+
+    return predicates.one_of([*results, default], choice)
 
 
-@translate.register
+@translate_node.register
 def _cast(node: exp.Cast, scope: Scope) -> Value:
     require_only(node, "this", "to", "safe")
     if isinstance(node, exp.TryCast):
@@ -290,7 +307,7 @@ def _cast(node: exp.Cast, scope: Scope) -> Value:
     return cast_to(translate(node.this, scope), node.to, scope)
 
 
-@translate.register
+@translate_node.register
 def _interval(node: exp.Interval, scope: Scope) -> Value:
     """Translate an interval with its unit after the quotes, such as `INTERVAL '3' DAY`."""
     unit = node.args.get("unit")
@@ -301,14 +318,14 @@ def _interval(node: exp.Interval, scope: Scope) -> Value:
     return operation("*", scope.context.cast(string(f"1 {unit.name}"), INTERVAL), translate(node.this, scope), scope)
 
 
-@translate.register
+@translate_node.register
 def _collation(node: exp.Collate, scope: Scope) -> Value:
     if node.expression.name not in ("C", "POSIX", "default", "ucs_basic", "C.utf8"):
         raise unsupported(f"the collation {node.expression.name}", "sort by lower(...) to ignore case")
     return translate(node.this, scope)
 
 
-@translate.register
+@translate_node.register
 def _array(node: exp.Array, scope: Scope) -> Value:
     match node.expressions:
         case [exp.Comprehension() as loop]:
@@ -323,12 +340,12 @@ def _array(node: exp.Array, scope: Scope) -> Value:
     return array_of(elements, scope)
 
 
-@translate.register
+@translate_node.register
 def _row(node: exp.Tuple, scope: Scope) -> Value:
     return row_of([Column(f"f{index}", translate(item, scope)) for index, item in enumerate(node.expressions, 1)])
 
 
-@translate.register
+@translate_node.register
 def _struct(node: exp.Struct, scope: Scope) -> Value:
     if not all(isinstance(field, exp.PropertyEQ) for field in node.expressions):
         raise unsupported(excerpt(node))
@@ -336,7 +353,7 @@ def _struct(node: exp.Struct, scope: Scope) -> Value:
     return replace(row, fields=())
 
 
-@translate.register
+@translate_node.register
 def _subscript(node: exp.Bracket, scope: Scope) -> Value:
     container = translate(node.this, scope)
     match node.expressions:
@@ -357,7 +374,7 @@ def _subscript(node: exp.Bracket, scope: Scope) -> Value:
     return scope.context.call("[]" if len(indexes) == 1 else "[:]", container, *indexes)
 
 
-@translate.register
+@translate_node.register
 def _subquery(node: exp.Subquery | exp.Select | exp.SetOperation, scope: Scope) -> Value:
     query = scope.query(node)
     if len(query.columns) != 1:
@@ -366,6 +383,6 @@ def _subquery(node: exp.Subquery | exp.Select | exp.SetOperation, scope: Scope) 
     return typed(f"({query.sql})", resolved(query.columns[0].value, scope).type)
 
 
-@translate.register
+@translate_node.register
 def _exists(node: exp.Exists, scope: Scope) -> Value:
     return Value(f"(EXISTS ({scope.query(node.this).sql}))", BOOL)

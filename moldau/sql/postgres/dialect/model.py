@@ -23,6 +23,7 @@ class Type:
         scale: How many of those digits follow the decimal point.
         is_padded: Whether a numeric may have more or fewer trailing zeros than it has in PostgreSQL.
         source: The type in a captured database, if its values are held as text but do not behave like text.
+        has_mixed_lengths: Whether the values of a char(n) may be padded to different lengths.
     """
 
     name: str
@@ -32,6 +33,7 @@ class Type:
     scale: int = 0
     is_padded: bool = False
     source: SourceType | None = None
+    has_mixed_lengths: bool = False
 
     def array(self) -> Type:
         """Return the type of an array whose elements have this type."""
@@ -117,7 +119,9 @@ class Value:
         is_null: Whether it is the constant NULL.
         parameter: The number of the parameter, if a query is described and the value is not known yet.
         fields: The names and values of the fields, if it is a row.
+        presence: If it is a table's whole row, SQL that is true if the row exists. After an outer join it can be NULL.
         quotient_of: The dividend and the divisor, if it is a quotient of numerics.
+        text: SQL for PostgreSQL's text of a numeric whose decimal places vary, if that text can be computed.
     """
 
     sql: str
@@ -126,7 +130,9 @@ class Value:
     is_null: bool = False
     parameter: int = 0
     fields: tuple[tuple[str, Value], ...] = ()
+    presence: str = ""
     quotient_of: tuple[Value, Value] | None = None
+    text: str = ""
 
     def __str__(self) -> str:
         return self.sql
@@ -143,6 +149,16 @@ def string(text: str, kind: Type = UNKNOWN) -> Value:
 def typed(sql: str | Value, kind: Type) -> Value:
     """Return an expression that is converted to a type with DuckDB's own cast."""
     return Value(f"CAST({sql} AS {kind.duckdb})", kind)
+
+
+def exact_text(value: Value) -> str:
+    """Return SQL for the text that a numeric has in PostgreSQL, or an empty string if its places are unknown."""
+    return value.text if value.type.is_padded else typed(value, TEXT).sql
+
+
+def if_present(row: Value, sql: str) -> str:
+    """Return SQL that is NULL where an outer join has found no row, and otherwise is `sql`."""
+    return sql if row.presence in ("", "true") else f"(CASE WHEN {row.presence} THEN {sql} END)"
 
 
 def adopted(sql: str, duckdb_type: str) -> Value:

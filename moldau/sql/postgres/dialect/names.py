@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from difflib import get_close_matches
 
 from sqlglot import exp
 
-from moldau.sql.postgres.dialect.errors import mismatch, unsupported
-from moldau.sql.postgres.dialect.model import NAME, Type, Value, adopted
+from moldau.sql.postgres.dialect.errors import mismatch
+from moldau.sql.postgres.dialect.model import NAME, Type, Value, adopted, if_present
 from moldau.sql.postgres.dialect.parsing import name_of
 from moldau.sql.postgres.dialect.scopes import Column, Scope, Source, distinct_names, find_column
 from moldau.sql.postgres.dialect.type_names import type_name
@@ -138,6 +139,5 @@ def _with_fields(column: Column, fields: Sequence[str], scope: Scope) -> Column:
 def _whole_row(source: Source) -> Value:
     if source.is_scalar:
         return source.columns[0].value
-    if source.is_optional:
-        raise unsupported(f"the whole row of {source.name} in an outer join", "name its columns")
-    return row_of(source.columns)
+    row = replace(row_of(source.columns), presence=source.presence)
+    return replace(row, sql=if_present(row, row.sql))

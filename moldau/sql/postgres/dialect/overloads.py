@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from moldau.sql.postgres.dialect.errors import mismatch
 from moldau.sql.postgres.dialect.model import MOMENTS, NUMBERS, STRINGS, TEXT, UNKNOWN, Type, numeric
+from moldau.sql.postgres.dialect.source_types import RANGE_BOUNDS
 from moldau.sql.postgres.dialect.table import RULES, Rule
 
 INTEGER_DIGITS = {"int2": 5, "int4": 10, "int8": 19}
@@ -15,7 +17,7 @@ _IMPLICIT = {
     for group in (NUMBERS, MOMENTS, STRINGS)
     for index, source in enumerate(group)
     for target in group[index + 1 :]
-} | {("time", "interval"), ("enum", "text"), ("enum", "varchar"), ("bpchar", "text")}
+} | {("time", "interval"), ("enum", "text"), ("enum", "varchar"), ("bpchar", "text"), ("varchar", "bpchar")}
 
 
 def is_operator(name: str) -> bool:
@@ -41,10 +43,10 @@ def common_type(types: Sequence[Type]) -> Type:
         return TEXT
     elements = [kind.element for kind in known if kind.element]
     if len(elements) == len(known):
-        return common_type(elements).array()
+        return common_type([kind.element or kind for kind in types]).array()
     widest = known[0]
     if all(kind in STRINGS or kind.name == "bpchar" for kind in known):
-        return widest
+        return replace(widest, has_mixed_lengths=True) if widest.name == "bpchar" and len(types) > 1 else widest
     for kind in known:
         if (widest.name, kind.name) in _IMPLICIT:
             widest = kind
@@ -67,6 +69,8 @@ def _expanded(rule: Rule, count: int) -> Rule:
 
 
 def _fits(kind: Type, parameter: str) -> bool:
+    if parameter in RANGE_BOUNDS:  # the text of a range is not parsed
+        return kind.name == parameter
     if kind == UNKNOWN or parameter in ("any", "anyelement", kind.name):
         return True
     if kind.element:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.model import (
@@ -15,6 +15,7 @@ from moldau.sql.postgres.dialect.model import (
     NULL,
     UNKNOWN,
     Value,
+    if_present,
     named_type,
     string,
 )
@@ -29,6 +30,8 @@ _COMPARISONS = ("=", "<>", "<", "<=", ">", ">=")
 
 def operation(symbol: str, left: Value, right: Value, scope: Scope) -> Value:
     """Translate a binary operator."""
+    if left.fields and right.fields and (left.presence or right.presence):
+        return _whole_row_comparison(symbol, left, right, scope)
     if left.fields and right.fields:
         return _row_comparison(symbol, _field_pairs(left, right), scope)
     if "native" not in (left.type.name, right.type.name):
@@ -48,9 +51,9 @@ def as_json(value: Value) -> Value:
 
 
 def comparable(value: Value) -> Value:
-    """Return a value that is sorted or grouped. Reject JSON, because DuckDB would compare its text."""
-    if (value.type.element or value.type) in (JSON, JSONB):
-        raise unsupported("sorting or grouping JSON", "read a member with ->>, or cast the value to text")
+    """Return a value that is sorted or grouped. Reject json, which has no order in PostgreSQL either."""
+    if (value.type.element or value.type) == JSON:
+        raise unsupported("sorting or grouping json", "cast it to jsonb, or read a member with ->>")
     reject_opaque(value.type.element or value.type)
     return value
 
@@ -70,6 +73,16 @@ def unified(values: Sequence[Value], scope: Scope) -> list[Value]:
     return [Value(value.sql, kind) for value in values]
 
 
+def one_of(branches: Sequence[Value], choice: Callable[[Sequence[str]], str]) -> Value:
+    """Return an expression that chooses among values of one type. `choice` gets their SQL, and returns its own.
+
+    PostgreSQL prints a numeric with the places of the chosen branch, so the same choice among the texts is exact.
+    """
+    texts = [branch.text for branch in branches]
+    text = choice(texts) if all(texts) else ""
+    return Value(choice([branch.sql for branch in branches]), branches[0].type, text=text)
+
+
 def repeatable(value: Value) -> Value:
     """Return a value that the translation evaluates several times. Reject it if it is random."""
     if VOLATILE.search(value.sql):
@@ -85,7 +98,11 @@ def is_null(value: Value, *, is_negated: bool) -> Value:
 
 def is_same(left: Value, right: Value, scope: Scope) -> Value:
     """Translate IS NOT DISTINCT FROM."""
+    if (left.fields and right.is_null) or (right.fields and left.is_null):
+        return Value(f"({left if left.fields else right} IS NULL)", BOOL)
     pairs = [_compared(first, second, scope) for first, second in _field_pairs(left, right)]
+    if left.presence or right.presence:
+        pairs.append([Value(row.presence or "true", BOOL) for row in (left, right)])
     return junction(
         "AND", (f"({equality_key(first)} IS NOT DISTINCT FROM {equality_key(second)})" for first, second in pairs)
     )
@@ -124,6 +141,8 @@ def over_query(symbol: str, quantifier: str, value: Value, query: Relation, scop
     """Translate a comparison with ANY or ALL rows of a subquery."""
     if symbol not in _COMPARISONS or (value.fields and (symbol, quantifier) != ("=", "ANY")):
         raise unsupported(f"this {symbol} {quantifier} with a subquery", "use EXISTS")
+    if value.presence:
+        raise unsupported("comparing a whole row with a subquery", "list its columns in parentheses")
     columns = [column.value for column in references("pg_rows", query.columns)]
     if len(columns) != len(_fields(value)):
         raise mismatch("the subquery has the wrong number of columns")
@@ -180,6 +199,14 @@ def _field_pairs(left: Value, right: Value) -> list[tuple[Value, Value]]:
     if len(left.fields) != len(right.fields):
         raise mismatch("the compared rows have different numbers of fields")
     return list(zip(_fields(left), _fields(right), strict=True))
+
+
+def _whole_row_comparison(symbol: str, left: Value, right: Value, scope: Scope) -> Value:
+    """Compare a table's whole row with another row. Unlike in two lists of values, NULL fields are equal here."""
+    if symbol not in ("=", "<>"):
+        raise unsupported(f"{symbol} with a whole row", "compare its columns")
+    is_equal = is_same(left, right, scope).sql
+    return Value(if_present(left, if_present(right, is_equal if symbol == "=" else f"(NOT {is_equal})")), BOOL)
 
 
 def _row_comparison(symbol: str, pairs: list[tuple[Value, Value]], scope: Scope) -> Value:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from sqlglot import exp
@@ -38,7 +38,8 @@ class Source:
         columns: Its columns.
         stub: A query without tables that has the same columns, for asking DuckDB about types.
         is_scalar: Whether it is a function whose name means its only column.
-        is_optional: Whether an outer join may replace its row with NULL.
+        presence: SQL that is true for its rows, and NULL where an outer join has found no row. It is a constant if
+            the query does not need to know that.
         key: The columns that identify a row, if they are known.
     """
 
@@ -47,7 +48,7 @@ class Source:
     columns: list[Column]
     stub: str
     is_scalar: bool = False
-    is_optional: bool = False
+    presence: str = "true"
     key: frozenset[Value] = frozenset()
 
 
@@ -79,6 +80,8 @@ class Scope:
     """The names that the expressions of one query level can use.
 
     `columns` is what `*` means. `aliases` has the result columns, which DuckDB lets other expressions use.
+    `groups` has the value that each key of GROUP BY has in the grouped rows, by the key's SQL. It is empty if grouping
+    changes the SQL of no key.
     """
 
     binding: Binding
@@ -88,6 +91,7 @@ class Scope:
     aliases: list[Column] = field(default_factory=list)
     ctes: dict[str, Relation] = field(default_factory=dict)
     windows: dict[str, exp.Expr] = field(default_factory=dict)
+    groups: dict[str, Value] = field(default_factory=dict)
 
     @property
     def context(self) -> QueryContext:
@@ -133,6 +137,14 @@ class Scope:
                 return find_column(level.columns, name)
         return next(filter(None, (find_column(level.columns, name) for level in self.levels())), None)
 
+    def grouped(self, value: Value) -> Value:
+        """Return the value that an expression has in the grouped rows. Only a key of GROUP BY changes."""
+        return self.groups.get(value.sql, value)
+
+    def ungrouped(self) -> Scope:
+        """Return this scope as it is before its rows are grouped."""
+        return replace(self, groups={})
+
     def new_alias(self, name: str) -> str:
         """Return a quoted name for a FROM item that hides no other item."""
         taken = {source.alias.lower() for level in self.levels() for source in level.sources}
@@ -144,6 +156,7 @@ class Scope:
         """Return an expression with the type that DuckDB gives it."""
         # Grouping by every column allows any mix of columns and aggregates.
         keys = [column.value.sql for level in self.levels() for source in level.sources for column in source.columns]
+        keys += [source.presence for source in self.sources if source.presence != "true"]
         columns = self.describe(sql, f" GROUP BY ({', '.join(key for key in keys if key in sql)})")
         if len(columns) != 1:
             raise mismatch("an expression must have exactly one column; select the fields by name")

@@ -12,10 +12,12 @@ from sqlglot import exp
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.expressions import condition, resolved, translate
-from moldau.sql.postgres.dialect.model import DIGITS_MAX, INT8, JSONB, NULL, Value, numeric
+from moldau.sql.postgres.dialect.groups import combined_by_keys, grouped_values
+from moldau.sql.postgres.dialect.model import BOOL, DIGITS_MAX, INT8, NULL, Type, Value, numeric
 from moldau.sql.postgres.dialect.names import UNNAMED, field_of, result_name
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
 from moldau.sql.postgres.dialect.predicates import comparable, repeatable, unified
+from moldau.sql.postgres.dialect.rules.numerics import INEXACT
 from moldau.sql.postgres.dialect.scopes import (
     Column,
     Relation,
@@ -26,7 +28,7 @@ from moldau.sql.postgres.dialect.scopes import (
     select_list,
     stub_of,
 )
-from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key
+from moldau.sql.postgres.dialect.source_types import group_key, has_group_key, has_sort_key, sort_key
 from moldau.sql.postgres.dialect.sources import from_clause, renamed
 from moldau.sql.postgres.dialect.windows import direction, expanded_window
 from moldau.sql.tables import quoted
@@ -66,23 +68,32 @@ def _select(node: exp.Select, scope: Scope) -> Relation:
         clauses += f" FROM {from_clause(source.this, node.args.get('joins') or [], scope)}"
     for window in node.args.get("windows") or ():
         scope.windows[name_of(window.this)] = expanded_window(window, scope)
-    columns = scope.aliases
+    _add_results(node, scope)
+    if where := node.args.get("where"):
+        clauses += f" WHERE {condition(where.this, scope)}"
+    if group := node.args.get("group"):
+        clauses += _group(group, scope)
+    if scope.groups:  # GROUP BY can refer to the select list, and then decides how that list reads the keys
+        _add_results(node, scope)
+    for keyword in ("having", "qualify"):
+        if clause := node.args.get(keyword):
+            clauses += f" {keyword.upper()} {condition(clause.this, scope)}"
+    return Relation(f"SELECT {_distinct(node, scope)}{select_list(scope.aliases)}{clauses}", scope.aliases)
+
+
+def _add_results(node: exp.Select, scope: Scope) -> None:
+    """Translate a select list, and store its columns as the scope's aliases."""
+    scope.aliases = []
     for item in node.expressions:
         if isinstance(item, exp.Star | exp.Column) and item.is_star:
-            columns += _expanded_star(item, scope)
+            scope.aliases += [Column(name, scope.grouped(value)) for name, value in _expanded_star(item, scope)]
         else:
             value = translate(item.unalias(), scope)
-            columns.append(Column(result_name(item, scope), value))
-    if not columns:
+            scope.aliases.append(Column(result_name(item, scope), value))
+    if not scope.aliases:
         if not isinstance(node.parent, exp.Exists):
             raise unsupported("a query without columns", "select a constant")
-        columns.append(Column(UNNAMED, NULL))
-    for keyword in ("where", "group", "having", "qualify"):
-        if clause := node.args.get(keyword):
-            clauses += (
-                _group(clause, scope) if keyword == "group" else f" {keyword.upper()} {condition(clause.this, scope)}"
-            )
-    return Relation(f"SELECT {_distinct(node, scope)}{select_list(columns)}{clauses}", columns)
+        scope.aliases.append(Column(UNNAMED, NULL))
 
 
 def _expanded_star(item: exp.Expr, scope: Scope) -> Iterator[Column]:
@@ -119,19 +130,17 @@ def _distinct(node: exp.Select, scope: Scope) -> str:
     else:
         keys = [(str(position), column.value) for position, column in enumerate(scope.aliases, 1)]
     terms = [_distinct_key(sql, value) for sql, value in keys]
-    has_jsonb = any(value.type == JSONB for _, value in keys)
-    return f"DISTINCT ON ({', '.join(terms)}) " if listed or has_jsonb else "DISTINCT "
+    has_keys = any(has_group_key(value) for _, value in keys)
+    return f"DISTINCT ON ({', '.join(terms)}) " if listed or has_keys else "DISTINCT "
 
 
 def _distinct_key(sql: str, value: Value) -> str:
-    """Return the SQL by which DISTINCT compares a key. Equal jsonb values can have different texts."""
-    if value.type == JSONB:
-        return f"py_jsonb_identity({repeatable(value)})"
-    comparable(value)
-    return sql
+    """Return the SQL by which DISTINCT or GROUP BY compares a key."""
+    return group_key(repeatable(value)) if has_group_key(comparable(value)) else sql
 
 
 def _group(node: exp.Expr, scope: Scope) -> str:
+    """Translate GROUP BY, and set the scope's `groups`."""
     require_only(node, "expressions", "all")
     if node.args.get("all") is False:
         raise unsupported("GROUP BY DISTINCT", "list each grouping set once")
@@ -139,12 +148,22 @@ def _group(node: exp.Expr, scope: Scope) -> str:
     dependent = _dependent_columns(node, grouped, scope)
     keys = [_group_key(key, dependent, scope) for key in node.expressions]
     keys += [value.sql for value in dependent if value not in grouped]
+    values = [_group_item(key, scope)[1] for key in _listed_keys(node)]
+    scope.groups = grouped_values([value for value in values if value not in dependent])
     return f" GROUP BY {', '.join(keys) or 'ALL'}"
+
+
+def _listed_keys(node: exp.Expr) -> Iterator[exp.Expr]:
+    """Yield the keys of a GROUP BY, including those in its grouping sets."""
+    for key in node.expressions:
+        yield from _listed_keys(key) if key.key in _GROUPINGS else [key]
 
 
 def _dependent_columns(group: exp.Expr, grouped: set[Value], scope: Scope) -> list[Value]:
     """Return the columns that the query may use from tables whose whole key is grouped. DuckDB needs them listed."""
-    columns = [column for source in scope.sources if source.key and source.key <= grouped for column in source.columns]
+    sources = [source for source in scope.sources if source.key and source.key <= grouped]
+    columns = [column for source in sources for column in source.columns]
+    columns += [Column(source.name, Value(source.presence, BOOL)) for source in sources if source.presence != "true"]
     named = {column.name.lower() for column in (group.parent or group).find_all(exp.Column)}
     selected = select_list(scope.aliases)
     return [value for name, value in columns if name.lower() in named or value.sql in selected]
@@ -155,9 +174,7 @@ def _group_key(node: exp.Expr, dependent: list[Value], scope: Scope) -> str:
     if node.key in _GROUPINGS:
         return f"{_GROUPINGS[node.key]} ({', '.join(_group_key(key, dependent, scope) for key in node.expressions)})"
     sql, value = _group_item(node, scope)
-    if value not in dependent:
-        comparable(value)
-    return sql
+    return sql if value in dependent else _distinct_key(sql, value)
 
 
 def _group_item(node: exp.Expr, scope: Scope) -> tuple[str, Value]:
@@ -251,9 +268,12 @@ def _combined(node: exp.Expr, left: Relation, right: Relation, scope: Scope) -> 
         first, second = unified([value, seconds[index].value], scope)
         firsts[index] = Column(name, first if keyword == "UNION ALL" else comparable(first))
         seconds[index] = Column(name, second)
-    return Relation(
-        f"({_converted(left, firsts)}) {keyword} ({_converted(right, seconds)})", references("pg_rows", firsts)
-    )
+    columns = references("pg_rows", firsts)
+    left_sql = _converted(left, firsts)
+    right_sql = _converted(right, seconds)
+    if keyword != "UNION ALL" and any(has_group_key(column.value) for column in columns):
+        return Relation(combined_by_keys(keyword, left_sql, right_sql, columns), columns)
+    return Relation(f"({left_sql}) {keyword} ({right_sql})", columns)
 
 
 def _converted(query: Relation, columns: list[Column]) -> str:
@@ -295,14 +315,49 @@ def _recursive(name: str, cte: exp.Expr, scope: Scope) -> tuple[str, Relation]:
         raise mismatch(f"the recursive query {name} must be a UNION")
     require_only(body, "this", "expression", "distinct")
     start = scope.query(body.this)
-    columns = []
-    for column_name, value in references("pg_rows", start.columns):
-        if value.type.name == "numeric":
-            value = scope.context.cast(value, numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
-        columns.append(Column(column_name, resolved(value, scope)))
-    head = _declare(name, renamed(columns, cte), scope)
-    query = _combined(body, _projected(start, columns), scope.query(body.expression), scope)
-    for column, combined in zip(columns, query.columns, strict=True):
-        if column.value.type != combined.value.type:
-            raise mismatch(f"the type or scale of {column.name} changes in the recursion; cast both sides of the UNION")
-    return head, query
+    columns = references("pg_rows", start.columns)
+    types = [_recursion_type(resolved(column.value, scope).type) for column in columns]
+    is_widened = False
+    while True:  # the step's types depend on the table's types, so a wider numeric needs another translation
+        firsts = _with_types(columns, types, scope)
+        head = _declare(name, renamed(firsts, cte), scope)
+        step = scope.query(body.expression)
+        combined = _combined(body, _projected(start, firsts), step, scope).columns
+        pairs = zip(renamed(combined, cte), types, strict=True)
+        wider = [_widened(column, kind, is_widened=is_widened) for column, kind in pairs]
+        if wider == types:
+            break
+        types = wider
+        is_widened = True
+    if body.args.get("distinct") and any(has_group_key(column.value) for column in firsts):
+        raise unsupported("a recursive UNION of jsonb or char(n)", "cast the column to text on both sides")
+    seconds = _with_types(references("pg_rows", step.columns), types, scope)
+    keyword = "UNION" if body.args.get("distinct") else "UNION ALL"
+    return head, Relation(f"({_projected(start, firsts).sql}) {keyword} ({_converted(step, seconds)})", combined)
+
+
+def _with_types(columns: list[Column], types: list[Type], scope: Scope) -> list[Column]:
+    return [Column(name, scope.context.cast(value, kind)) for (name, value), kind in zip(columns, types, strict=True)]
+
+
+def _recursion_type(kind: Type) -> Type:
+    """Return the type of a recursive table's column that starts with this type. A numeric gets room to grow."""
+    return numeric(DIGITS_MAX, kind.scale, is_padded=kind.is_padded) if kind.name == "numeric" else kind
+
+
+def _widened(combined: Column, kind: Type, *, is_widened: bool) -> Type:
+    """Return the type that a recursive table's column needs, if a step turns its type `kind` into that of `combined`.
+
+    A numeric whose places grow a second time grows in every step, as in a product. It is rounded like a quotient.
+    """
+    needed = combined.value.type
+    if needed.name != kind.name:
+        raise mismatch(
+            f"the recursion changes {combined.name} from {kind.name} to {needed.name}; "
+            f"cast it to {needed.name} in the query before UNION"
+        )
+    if kind == INEXACT or (is_widened and needed.scale > kind.scale):
+        return INEXACT
+    if is_widened and needed.duckdb != kind.duckdb:
+        raise unsupported(f"a recursion that keeps changing the type of {combined.name}", "cast it to a fixed type")
+    return _recursion_type(needed)

@@ -2,6 +2,7 @@
 
 Enums, `char(n)` and `inet` are held as the text that PostgreSQL prints, and are compared by a key. DuckDB's ENUM is not
 used, because a row can have a label that is newer than the table's declaration. Such a row must stay readable.
+A jsonb value is also held as text and compared by a key, wherever it comes from.
 """
 
 from __future__ import annotations
@@ -11,13 +12,25 @@ from ipaddress import ip_interface
 
 from moldau.client.views.captured_tables import OPAQUE_TYPES, SourceType
 from moldau.sql.postgres.dialect.errors import unsupported
-from moldau.sql.postgres.dialect.model import JSON, JSONB, TEXT, Type, Value
+from moldau.sql.postgres.dialect.model import JSON, JSONB, TEXT, VARCHAR, Type, Value, if_present
 from moldau.sql.postgres.dialect.table import checked, fill, python_function
 from moldau.sql.syntax import string_literal
 
 _UNKNOWN_LABEL = (
     "the order of an enum's value is unknown; check its spelling, or send the connector a snapshot signal for the "
     "table if the label is new"
+)
+RANGE_BOUNDS = {
+    "int4range": "int4",
+    "int8range": "int8",
+    "numrange": "numeric",
+    "tsrange": "timestamp",
+    "tstzrange": "timestamptz",
+    "daterange": "date",
+}
+_RANGE_ADVICE = (
+    "use its bounds, as in lower(r) <= x AND x < upper(r); a missing bound is NULL, and lower_inc, upper_inc and "
+    "isempty tell the rest"
 )
 _TEXTS = {
     "bpchar": "rtrim({0}, ' ')",
@@ -32,6 +45,8 @@ def with_source_type(column: Value, source: SourceType | None) -> Value:
     kind = column.type.element or column.type
     if kind == TEXT and (source.labels or source.name in ("bpchar", "inet", *OPAQUE_TYPES)):
         kind = Type("enum" if source.labels else source.name, TEXT.duckdb, source=source)
+    elif kind == TEXT and source.name == "varchar":
+        kind = VARCHAR
     elif kind.name == source.name == "numeric":
         kind = replace(kind, is_padded=True)
     elif kind == JSONB and source.name == "json":
@@ -51,14 +66,28 @@ def cast_to_text(value: Value) -> Value:
 
 def reject_opaque(kind: Type) -> None:
     """Reject a source type whose comparison is not implemented."""
+    if kind.name in RANGE_BOUNDS:
+        raise unsupported(f"this use of the type {kind.name}", _RANGE_ADVICE)
     if kind.name in OPAQUE_TYPES:
-        advice = "use lower(...::text)" if kind.name == "citext" else "cast it to text"
+        advice = "use lower(...::text)" if kind.name == "citext" else "cast it to text, and use the functions of text"
         raise unsupported(f"this use of the type {kind.name}", advice)
 
 
 def has_sort_key(kind: Type) -> bool:
-    """Return whether DuckDB's order of a type differs from the source database's."""
-    return (kind.element or kind).source is not None
+    """Return whether DuckDB's order of a type differs from PostgreSQL's."""
+    scalar = kind.element or kind
+    return scalar.source is not None or scalar == JSONB
+
+
+def has_group_key(value: Value) -> bool:
+    """Return whether values that are equal in PostgreSQL can have different texts, which DuckDB would tell apart."""
+    scalar = value.type.element or value.type
+    return scalar == JSONB or scalar.has_mixed_lengths or any(has_group_key(field) for _, field in value.fields)
+
+
+def group_key(value: Value) -> str:
+    """Return SQL by which DuckDB groups values, or finds the distinct ones, as PostgreSQL does."""
+    return sort_key(value) if has_group_key(value) else value.sql
 
 
 def equality_key(value: Value) -> str:
@@ -70,8 +99,10 @@ def sort_key(value: Value) -> str:
     """Return SQL that sorts as the value does in PostgreSQL."""
     kind = value.type
     if any(has_sort_key(field.type) for _, field in value.fields):
-        return f"row({', '.join(sort_key(field) for _, field in value.fields)})"
-    if kind.element and kind.element.source:
+        return if_present(value, f"row({', '.join(sort_key(field) for _, field in value.fields)})")
+    if kind == JSONB:
+        return f"py_jsonb_key({value})"
+    if kind.element and has_sort_key(kind):
         return f"list_transform({value}, lambda pg_sorted: {sort_key(Value('pg_sorted', kind.element))})"
     if kind.source is None:
         return value.sql
@@ -90,10 +121,18 @@ def comparison_key(symbol: str, value: Value) -> str:
 def sorted_list(items: str, element: Type, direction: str, nulls: str = "LAST") -> str:
     """Return SQL that sorts a list in PostgreSQL's order of its elements."""
     order = f"'{direction}', 'NULLS {nulls}'"
-    if element.source is None:
+    if not has_sort_key(element):
         return f"list_sort({items}, {order})"
     keys = sort_key(Value("pg_list", element.array()))
     return f"list_transform([{items}], lambda pg_list: list_select(pg_list, list_grade_up({keys}, {order})))[1]"
+
+
+def distinct_list(items: str, element: Type) -> str:
+    """Return SQL that keeps the first of equal elements in a sorted list."""
+    key = group_key(Value("pg_element", element))
+    previous = group_key(Value("pg_list[pg_position - 1]", element))
+    kept = f"list_filter(pg_list, lambda pg_element, pg_position: pg_position = 1 OR {key} IS DISTINCT FROM {previous})"
+    return f"list_transform([{items}], lambda pg_list: {kept})[1]"
 
 
 @python_function("VARCHAR", result="VARCHAR")

@@ -32,15 +32,13 @@ from moldau.sql.tables import Origin, quoted
 def from_clause(first: exp.Expr, joins: Sequence[exp.Expr], scope: Scope) -> str:
     """Translate a FROM item and its joins, and add their names to a scope."""
     first_column = len(scope.columns)
-    first_source = len(scope.sources)
     sql = _item(first, scope)
     for join in [*(first.args.get("joins") or ()), *joins]:
         require_only(join, "this", "side", "kind", "method", "on", "using")
         if any(content for part, content in join.args.items() if part != "this"):
-            sql += _join(join, first_column, scope.sources[first_source:], scope)
+            sql += _join(join, first_column, scope)
         else:  # a comma binds more loosely than JOIN
             first_column = len(scope.columns)
-            first_source = len(scope.sources)
             sql += f", {from_clause(join.this, [], scope)}"
     return sql
 
@@ -56,17 +54,12 @@ def renamed(columns: Sequence[Column], node: exp.Expr) -> list[Column]:
     return [*named, *columns[len(names) :]]
 
 
-def _join(join: exp.Expr, first_column: int, left_sources: list[Source], scope: Scope) -> str:
+def _join(join: exp.Expr, first_column: int, scope: Scope) -> str:
     """Translate a join. The columns of its left side start at `first_column` in the scope."""
     method, side, kind = (join.text(part).upper() for part in ("method", "side", "kind"))
     left = scope.columns[first_column:]
-    source_count = len(scope.sources)
     table = from_clause(join.this, [], scope)
     right = scope.columns[first_column + len(left) :]
-    for source in left_sources:
-        source.is_optional |= side in ("RIGHT", "FULL")
-    for source in scope.sources[source_count:]:
-        source.is_optional |= side in ("LEFT", "FULL")
     sql = f" {method.replace('NATURAL', '')} {side} {kind} JOIN {table}"
     if test := join.args.get("on"):
         sql += f" ON {condition(test, replace(scope, columns=left + right))}"
@@ -127,9 +120,26 @@ def _name(node: exp.Expr, default: str) -> str:
     return name_of(node.args["alias"].this) if node.alias else default
 
 
-def _add(source: Source, scope: Scope) -> None:
+def _add(source: Source, sql: str, node: exp.Expr, scope: Scope) -> str:
+    """Add a FROM item to a scope, and return its SQL with its alias.
+
+    A missing row differs from a row of NULLs, so an item gets a marker column if the query can tell them apart.
+    """
+    if _may_use_missing_row(source.name, node.parent_select or node.root()):
+        sql = f"(SELECT *, true AS pg_present FROM {sql} AS {source.alias})"
+        stub = f"{source.stub}, true AS pg_present"
+        source = replace(source, stub=stub, presence=f"{source.alias}.pg_present")
     scope.sources.append(source)
     scope.columns += source.columns
+    return f"{sql} AS {source.alias}"
+
+
+def _may_use_missing_row(name: str, query: exp.Expr) -> bool:
+    """Return whether a query has an outer join, and may use the whole row of the FROM item with this name."""
+    if not any(join.side for join in query.find_all(exp.Join)):
+        return False
+    columns = [column for column in query.find_all(exp.Column) if not (column.is_star and column.parent is query)]
+    return any((column.table if column.is_star else column.name).lower() == name.lower() for column in columns)
 
 
 def _derived(query: Relation, default_name: str, node: exp.Expr, scope: Scope) -> str:
@@ -137,8 +147,8 @@ def _derived(query: Relation, default_name: str, node: exp.Expr, scope: Scope) -
     name = _name(node, default_name)
     alias = scope.new_alias(name)
     columns = [Column(column.name, resolved(column.value, scope)) for column in query.columns]
-    _add(Source(name, alias, renamed(references(alias, columns), node), stub_of(columns)), scope)
-    return f"({query.sql}) AS {alias}"
+    source = Source(name, alias, renamed(references(alias, columns), node), stub_of(columns))
+    return _add(source, f"({query.sql})", node, scope)
 
 
 def _table(node: exp.Table, scope: Scope) -> str:
@@ -166,8 +176,7 @@ def _bound_table(
     source_types = dict(origin.types)
     columns = [Column(column, with_source_type(value, source_types.get(column))) for column, value in columns]
     key = frozenset(value for column, value in columns if column in origin.key)
-    _add(Source(name, alias, renamed(columns, node), stub_of(columns), key=key), scope)
-    return f"{sql} AS {alias}"
+    return _add(Source(name, alias, renamed(columns, node), stub_of(columns), key=key), sql, node, scope)
 
 
 def _function(node: exp.Expr, scope: Scope) -> str:

@@ -58,7 +58,7 @@ def translate(
         sql,
         [truncated(column.name) for column in outputs],
         [_type_name(column.value.type) for column in outputs],
-        {number: _type_name(kind) for number, kind in context.parameter_types.items()},
+        {number: _parameter_type_name(kind) for number, kind in context.parameter_types.items()},
         scope.binding.reads_json_members,
     )
 
@@ -72,6 +72,11 @@ def _output(value: Value, context: QueryContext) -> Value:
     if value.type.is_padded and value.type.scale >= SCALE_MAX:
         return Value(digits_of(value), Type("numeric", "VARCHAR"))
     return value
+
+
+def _parameter_type_name(kind: Type) -> str:
+    """Return the name of a parameter's type. An inet is described as text, so that clients send its text."""
+    return kind.duckdb if (kind.element or kind).name == "inet" else _type_name(kind)
 
 
 def _type_name(kind: Type) -> str:

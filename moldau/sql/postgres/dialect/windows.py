@@ -10,7 +10,7 @@ from moldau.sql.postgres.dialect.model import INT8, INTERVAL, NUMBERS, UNKNOWN, 
 from moldau.sql.postgres.dialect.parsing import name_of, require_only
 from moldau.sql.postgres.dialect.predicates import comparable
 from moldau.sql.postgres.dialect.scopes import Scope
-from moldau.sql.postgres.dialect.source_types import sort_key
+from moldau.sql.postgres.dialect.source_types import group_key, sort_key
 
 
 def direction(term: exp.Expr) -> str:
@@ -43,7 +43,7 @@ def over(node: exp.Expr, scope: Scope) -> str:
     clauses = expanded_window(node, scope).args
     sql = ""
     if keys := clauses.get("partition_by"):
-        sql += "PARTITION BY " + ", ".join(comparable(translate(key, scope)).sql for key in keys)
+        sql += "PARTITION BY " + ", ".join(group_key(comparable(translate(key, scope))) for key in keys)
     if order := clauses.get("order"):
         sql += order_by(order, scope)
     if frame := clauses.get("spec"):

@@ -17,6 +17,7 @@ from moldau.sql.result import Result
 
 # A cast to BIT gives the big-endian bytes of a number.
 # A binary numeric has four 16-bit fields (digit count, weight, sign and scale), and then its digits in base 10,000.
+# A binary inet has four bytes (family, netmask bits, a flag for cidr and the address's size), and then the address.
 _MACROS = r"""
 CREATE MACRO bytes2(x) AS x::SMALLINT::BIT::BLOB;
 CREATE MACRO bytes4(x) AS x::INTEGER::BIT::BLOB;
@@ -30,6 +31,14 @@ CREATE MACRO binary_numeric(is_negative, whole, fraction) AS
     bytes2(digit_count(whole) + digit_count(fraction)) || bytes2(digit_count(whole) - 1)
     || bytes2(is_negative::INTEGER << 14) || bytes2(length(fraction)) || joined([bytes2(digit) FOR digit IN
         regexp_extract_all(lpad(whole, 4 * digit_count(whole)::INTEGER, '0') || fraction || '000', '....')]);
+CREATE MACRO ipv4_hex(x) AS array_to_string([printf('%02x', octet::INTEGER) FOR octet IN split(x, '.')], '');
+CREATE MACRO groups_hex(x) AS array_to_string([if('.' IN part, ipv4_hex(if('.' IN part, part, '0')), lpad(part, 4, '0'))
+    FOR part IN split(x, ':') IF part <> ''], '');
+CREATE MACRO binary_inet(host, bits) AS unhex(CASE WHEN ':' IN host
+    THEN printf('03%02x0010', coalesce(bits::INTEGER, 128))
+        || rpad(groups_hex(split_part(host, '::', 1)), 32 - length(groups_hex(split_part(host, '::', 2)))::INTEGER, '0')
+        || groups_hex(split_part(host, '::', 2))
+    ELSE printf('02%02x0004', coalesce(bits::INTEGER, 32)) || groups_hex(host) END);
 """
 # These tables have an expression for each type that needs more than a cast to text. {0} is the value.
 _TEXT = {
@@ -46,6 +55,7 @@ _BINARY = {
     **dict.fromkeys(("bytea", "uuid"), "{0}::BLOB"),
     "numeric": "binary_numeric({0} ^@ '-', ltrim(split_part({0}, '.', 1), '-0'), split_part({0}, '.', 2))",
     "date": "bytes4(if(isinf({0}), if({0} = 'infinity', 2147483647, -2147483648), {0} - DATE '2000-01-01'))",
+    "inet": "binary_inet(split_part({0}, '/', 1), nullif(split_part({0}, '/', 2), ''))",
     "oid": "{0}::UINTEGER::BIT::BLOB",
     "int2vector": """bytes4(1) || bytes4(0) || bytes4(21) || bytes4(len({0})) || bytes4(0)
         || joined([with_length(bytes2(item)) FOR item IN {0}])""",

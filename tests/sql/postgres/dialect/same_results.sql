@@ -107,3 +107,34 @@ SELECT count(*), count(j) FROM (SELECT DISTINCT n, j FROM (VALUES (1, '{"a":1,"b
 SELECT count(DISTINCT j), count(DISTINCT j -> 'b') FROM (VALUES (1, '{"a":1,"b":10}'::jsonb), (1, '{"b":10.0,"a":1}'), (1, '{"a":"1","b":10}'), (1, '{"a":1,"b":1}'), (2, 'null'), (2, NULL)) t(n, j)
 SELECT DISTINCT jsonb_array_elements('[1, 2, 1]')
 SELECT DISTINCT jsonb_agg(n % 2) FROM generate_series(1, 4) n GROUP BY n
+SELECT c.id, count(o.*), count(o), count(DISTINCT o) FROM customers c LEFT JOIN orders o ON o.customer_id = c.id GROUP BY 1
+SELECT o.id, row_to_json(c)::text, to_jsonb(c.*), c IS NULL, c IS NOT NULL, (c).name FROM customers c RIGHT JOIN orders o ON o.customer_id = c.id
+SELECT o.status, json_agg(c ORDER BY o.id)::text, jsonb_agg(c ORDER BY o.id) FILTER (WHERE c IS NOT NULL) FROM orders o LEFT JOIN customers c ON o.customer_id = c.id GROUP BY 1
+SELECT to_json(a), to_json(b), a IS NULL, a = b, a <> b, a IS DISTINCT FROM b, a IS DISTINCT FROM NULL FROM (VALUES (NULL::int), (1)) a (n) FULL JOIN (VALUES (NULL::int), (1)) b (n) USING (n)
+SELECT c.id, json_build_object('last', o) FROM customers c LEFT JOIN LATERAL (SELECT id, price FROM orders WHERE customer_id = c.id ORDER BY id LIMIT 1) o ON true
+WITH s AS (SELECT NULL::int AS n) SELECT count(s.*), count(customers), count(*) FROM orders o LEFT JOIN (s CROSS JOIN customers) ON customers.id = o.id
+SELECT a.id, a = b, a <> b FROM customers a JOIN customers b USING (id)
+SELECT details, details ->> 'channel', count(details), jsonb_agg(details -> 'count') FROM orders GROUP BY details HAVING details <> '{}' ORDER BY 1 DESC
+SELECT details -> 'address' AS a, grouping(details -> 'address'), count(*) FROM orders GROUP BY ROLLUP (a) ORDER BY a, 2
+SELECT details, details ->> 'channel', details -> 'count', count(*) FROM orders GROUP BY CUBE (details, details ->> 'channel', details -> 'count')
+SELECT *, rank() OVER (ORDER BY j), (SELECT count(*) FROM orders WHERE details = t.j) FROM (SELECT details AS j FROM orders) t GROUP BY 1
+SELECT j, count(*), array_agg(j::text ORDER BY j::text) FROM (VALUES ('{"a":1,"b":10}'::jsonb), ('{"b":10.0,"a":1}'), ('1'), ('"1"'), ('null'), (NULL)) t (j) GROUP BY j
+SELECT n, count(*) OVER (PARTITION BY j), count(*) OVER (PARTITION BY ARRAY[j]) FROM (VALUES (1, '[1]'::jsonb), (2, '[1.0]'), (3, '[]'), (4, NULL)) t (n, j)
+SELECT j FROM jsonb_array_elements('[[], null, "", "a", "ab", "ž", -10, -1.25, -1.2, -0.01, 0, 0.01, 1.2, 1.25, 10, true, false, [2], [[]], [1, 1], {}, {"b": 1}, {"aa": 0}, {"b": 1, "aa": 0}]') j ORDER BY j
+SELECT jsonb_agg(DISTINCT j), array_agg(DISTINCT j ORDER BY j DESC), mode() WITHIN GROUP (ORDER BY j) FROM jsonb_array_elements('[2, 1, 2.0, null, "a"]') j
+SELECT details -> 'count', 1 FROM orders UNION SELECT '2.0', 1 ORDER BY 1 LIMIT 4
+SELECT details -> 'count' FROM orders INTERSECT VALUES ('2.0'::jsonb), ('2'), ('5'), (NULL)
+SELECT details -> 'count' FROM orders INTERSECT ALL VALUES ('2.0'::jsonb), ('2'), ('5'), (NULL)
+SELECT details -> 'count' FROM orders EXCEPT VALUES ('2.0'::jsonb), ('5')
+SELECT details -> 'count' FROM orders EXCEPT ALL VALUES ('2.0'::jsonb), ('5'), (NULL)
+SELECT id, details -> 'count' IN (SELECT '2.0'::jsonb), details IS DISTINCT FROM '{ }', greatest(details, '{}') FROM orders
+SELECT coalesce(price, 0)::text, '$' || coalesce(price, rate, '1.5'), concat(nullif(coalesce(price, 0), 100)), to_json(coalesce(price, 0))::text FROM orders
+SELECT CASE WHEN paid THEN price WHEN NOT paid THEN coalesce(rate, 1) END::text, greatest(price, 100, rate)::text, least(0, price)::varchar FROM orders
+SELECT (coalesce(price, 0) * -2)::text, (coalesce(price, 0) + 1)::text, (coalesce(rate, 5) % 2)::text, coalesce(price / nullif(quantity, 0), 0)::text FROM orders
+SELECT status, coalesce(sum(price) FILTER (WHERE paid), 0)::text, coalesce(avg(price), 0)::text FROM orders GROUP BY 1
+SELECT coalesce(price, 7)::text, (coalesce(price, 7) * 2)::text, sum(coalesce(price, 7)) FROM orders GROUP BY ROLLUP (coalesce(price, 7))
+SELECT (price / 3)::text, floor(price / 3), to_json(price / 3) FROM orders GROUP BY price / 3
+WITH RECURSIVE t (n, i) AS (SELECT 100::numeric, 1 UNION ALL SELECT n * 1.05, i + 1 FROM t WHERE i < 9) SELECT * FROM t
+WITH RECURSIVE t (n, i) AS (SELECT 0::numeric, 1 UNION ALL SELECT n + coalesce(price, 0), i + 1 FROM t JOIN orders ON id = i) SELECT * FROM t
+WITH RECURSIVE t (n) AS (SELECT 100.0 UNION SELECT round(n / 3, 2) FROM t WHERE n > 1) SELECT * FROM t
+SELECT note::varchar, note::varchar(3), tags::varchar[], CAST(id AS character varying), NULL::varchar, coalesce(note::varchar, 'a') FROM orders

@@ -11,10 +11,14 @@ import pytest
 
 from moldau import sql
 from moldau.client.config import Connection
+from moldau.client.views.captured_tables import SourceType
 from moldau.sql.postgres.catalog.queries import PostgresQueries
 from moldau.sql.postgres.dialect import queries as dialect_queries
+from moldau.sql.postgres.dialect.parsing import parse, tokenize
+from moldau.sql.postgres.dialect.translator import translate
 from moldau.sql.postgres.protocol.settings import DEFAULTS
 from moldau.sql.postgres.types import postgres_type
+from moldau.sql.tables import Origin
 from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.testing import ThreadedBroker
@@ -91,7 +95,9 @@ def test_an_untranslated_query_over_topics_gets_a_warning(run, text, has_warning
         ("SELECT lower(shopId) FROM sales", r"lower\(int8\).*cast the arguments to \(text\)"),
         ("SELECT 1.5 / (shopId - 7) FROM sales", "^Invalid Input Error: division by zero$"),
         ("SELECT substring('ab' FROM 'a|ab')", "ambiguous regular expression"),
-        ("SELECT coalesce(1, 0.5)::text", "round"),
+        ("SELECT n::text FROM (VALUES (1), (0.5)) t (n)", "round"),
+        ("WITH RECURSIVE t (n) AS (SELECT 1 UNION SELECT n * 0.5 FROM t) FROM t", "cast it to numeric"),
+        ("SELECT isempty('[1,2)')", "needs a range column"),
         ("SELECT 1 ORDER BY 1 FETCH FIRST ROW WITH TIES", "with_ties"),
         ("SELECT 1; SELECT 2", "only a single query"),
         ("WITH t AS (SELECT 1) DELETE FROM sales", "only a single query"),
@@ -165,6 +171,14 @@ def test_a_description_has_the_types_of_postgresql(queries):
     assert columns == ["avg", "jsonb", "start"]
     assert [postgres_type(kind).name for kind in types] == ["numeric", "jsonb", "timestamptz"]
     assert [postgres_type(kind).name for kind in parameter_types] == ["jsonb", "text", "_date", "int8"]
+
+
+def test_a_captured_varchar_column_keeps_its_type():
+    text = "SELECT name, coalesce(name, ''), upper(name), names FROM shop.t"
+    origin = Origin(types=(("name", SourceType("varchar")), ("names", SourceType("varchar"))))
+    columns = [("name", "VARCHAR"), ("names", "VARCHAR[]")]
+    translation = translate(parse(text, tokenize(text)), {}, "UTC", lambda _: columns, {("shop", "t"): origin})
+    assert [postgres_type(kind).name for kind in translation.types] == ["varchar", "varchar", "text", "_varchar"]
 
 
 def test_sessions_of_both_dialects_share_a_process(queries):

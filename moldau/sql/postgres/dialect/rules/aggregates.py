@@ -18,7 +18,7 @@ from moldau.sql.postgres.dialect.model import (
 )
 from moldau.sql.postgres.dialect.rules.intervals import interval_of, interval_parts
 from moldau.sql.postgres.dialect.rules.numerics import INEXACT, digits_of
-from moldau.sql.postgres.dialect.source_types import has_sort_key, sort_key, sorted_list
+from moldau.sql.postgres.dialect.source_types import group_key, has_group_key, has_sort_key, sort_key, sorted_list
 from moldau.sql.postgres.dialect.table import Call, checked, fill, rule, same
 
 _EXACT = "int2|int4|int8|numeric"
@@ -127,7 +127,13 @@ def _percentile(call: Call) -> str:
 @rule("mode(anyelement) -> anyelement")
 def _mode(call: Call) -> str:
     """Among equally frequent values, both databases return the one that they see first."""
-    return f"list_mode({_sorted_values(call)})" if call.order else unchanged(call)
+    if not call.order:
+        return unchanged(call)
+    if not has_group_key(call.arguments[0]):
+        return f"list_mode({_sorted_values(call)})"
+    keys = f"list_transform(pg_values, lambda pg_value: {group_key(Value('pg_value', call.arguments[0].type))})"
+    picked = f"pg_values[list_position({keys}, list_mode({keys}))]"
+    return f"list_transform([{_sorted_values(call)}], lambda pg_values: {picked})[1]"
 
 
 def _sorted_values(call: Call) -> str:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import BOOL, JSON, JSONB, NULL, TEXT, Type, Value, string, typed
-from moldau.sql.postgres.dialect.source_types import sorted_list
+from moldau.sql.postgres.dialect.source_types import distinct_list, has_group_key, has_sort_key, sorted_list
 from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rewritten, rule
 
 _UNQUOTED = r'(?:[^\s{},"\\]|\\.)'
@@ -147,9 +147,10 @@ def py_join(texts: list[str | None], separator: str) -> str:
 
 def collected(call: Call, value: Value | str) -> str:
     """Return SQL that aggregates a value to a list. PostgreSQL sorts the values in order to remove duplicates."""
-    if call.is_distinct and isinstance(value, Value) and value.type.source:
+    if call.is_distinct and isinstance(value, Value) and has_sort_key(value.type):
         direction, _, nulls = (call.order or "ASC NULLS LAST").split()[-3:]
-        return sorted_list(replace(call, order="").aggregate("list", value), value.type, direction, nulls)
+        items = sorted_list(replace(call, order="").aggregate("list", value), value.type, direction, nulls)
+        return distinct_list(items, value.type) if has_group_key(value) else items
     values = call.aggregate("list", value)
     return f"list_sort({values}, 'ASC', 'NULLS LAST')" if call.is_distinct and not call.order else values
 

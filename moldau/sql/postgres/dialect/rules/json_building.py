@@ -6,7 +6,7 @@ import re
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.formats.json_text import dump
-from moldau.sql.postgres.dialect.model import BOOL, INTEGERS, JSON, JSONB, TEXT, Value
+from moldau.sql.postgres.dialect.model import BOOL, INTEGERS, JSON, JSONB, TEXT, Value, if_present
 from moldau.sql.postgres.dialect.rules.arrays import collected, item_of
 from moldau.sql.postgres.dialect.source_types import printed
 from moldau.sql.postgres.dialect.table import Call, Context, python_function, rule
@@ -90,12 +90,12 @@ def _encoded(context: Context, value: Value) -> str:
     """Return SQL for the JSON text of a value. That text is NULL if the value is NULL."""
     if value.fields:
         members = [f"{string_literal(dump(name))} || ':' || {_item(context, field)}" for name, field in value.fields]
-        return _enclosed("{", _list(members), ",", "}")
+        return if_present(value, _enclosed("{", _list(members), ",", "}"))
     if value.type.element:
         return _enclosed("[", f"list_transform({value}, lambda pg_item: {_item(context, item_of(value))})", ",", "]")
     if value.type.name == "native":
         return f"to_json({value})::VARCHAR"
-    if value.type.is_padded:  # PostgreSQL's number of trailing zeros is unknown, so none are written
+    if value.type.is_padded and not value.text:  # PostgreSQL's number of trailing zeros is unknown, so none are written
         return rf"regexp_replace({value}::VARCHAR, '\.0*$|(\.\d*[1-9])0+$', '\1')"
     text = context.cast(printed(value), TEXT).sql
     return text if value.type in (JSON, JSONB, BOOL, *INTEGERS) else f"py_json_scalar({text}, '{value.type.name}')"

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import re
-from decimal import Decimal
+from decimal import MIN_ETINY, Decimal
 from typing import Any
 
 from moldau.sql.postgres.dialect.formats.json_text import dump, load, sorted_keys
 from moldau.sql.postgres.dialect.table import Call, python_function, rewritten, rule
 
 _TYPE_ORDER = (type(None), str, Decimal, bool, list, dict)
+_REVERSED_ORDER = str.maketrans(".0123456789", "~9876543210")
 
 rewritten("@>(jsonb, jsonb) -> bool", "py_jsonb_contains({0}, {1})")
 rewritten("<@(jsonb, jsonb) -> bool", "py_jsonb_contains({1}, {0})")
@@ -32,20 +32,17 @@ rewritten("jsonb_pretty(jsonb) -> text", "py_jsonb_pretty({0})")
 @rule(*(f"{operator}(jsonb, jsonb) -> bool" for operator in ("=", "<>", "<", "<=", ">", ">=")))
 def _compare(call: Call) -> str:
     left, right = call.arguments
-    return f"py_jsonb_compare({left}, {right}) {call.name} 0"
+    return f"py_jsonb_key({left}) {call.name} py_jsonb_key({right})"
 
 
 @python_function("VARCHAR", result="VARCHAR")
-def py_jsonb_identity(document: str) -> str:
-    """Return a text that is the same for equal documents, whatever their spaces, order of keys and trailing zeros."""
-    return json.dumps(_sort_key(load(document)), default=_plain_number)
+def py_jsonb_key(document: str) -> str:
+    """Return a text that sorts as the document does. Spaces, the order of keys and trailing zeros do not change it.
 
-
-@python_function("VARCHAR", "VARCHAR", result="INTEGER")
-def py_jsonb_compare(left: str, right: str) -> int:
-    """Return -1, 0 or 1 for the order of two documents. In PostgreSQL, an empty array precedes all other documents."""
-    first, second = (() if value == [] else _sort_key(value) for value in (load(left), load(right)))
-    return (first > second) - (first < second)
+    In PostgreSQL, an empty array precedes all other documents.
+    """
+    value = load(document)
+    return "" if value == [] else _sort_key(value)
 
 
 @python_function("VARCHAR", "VARCHAR", result="BOOLEAN")
@@ -132,18 +129,26 @@ def py_jsonb_pretty(document: str) -> str:
     return dump(load(document), "\n")
 
 
-def _plain_number(number: Decimal) -> str:
-    text = dump(number)
-    return text.rstrip("0").removesuffix(".") if "." in text else text
-
-
-def _sort_key(value: Any) -> tuple[Any, ...]:
+def _sort_key(value: Any) -> str:
+    """Return a text that sorts as a value does. No key is a prefix of another, so keys can be concatenated."""
     rank = _TYPE_ORDER.index(type(value))
     if isinstance(value, dict):
-        return rank, len(value), [(key, _sort_key(value[key])) for key in sorted_keys(value)]
+        members = "".join(_sort_key(key) + _sort_key(value[key]) for key in sorted_keys(value))
+        return f"{rank}{len(value):010}{members}"
     if isinstance(value, list):
-        return rank, len(value), list(map(_sort_key, value))
-    return rank, value
+        return f"{rank}{len(value):010}{''.join(map(_sort_key, value))}"
+    if isinstance(value, Decimal):
+        return f"{rank}{_number_key(value)}"
+    return f"{rank}{str(value).encode().hex()}."  # this also puts False before True
+
+
+def _number_key(number: Decimal) -> str:
+    """Return a text that sorts by a number's sign, then its exponent, and then its digits."""
+    if not number:
+        return "1"
+    digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+    magnitude = f"{number.adjusted() - MIN_ETINY:020}{digits}."
+    return f"2{magnitude}" if number > 0 else f"0{magnitude.translate(_REVERSED_ORDER)}"
 
 
 def _contains(outer: Any, inner: Any) -> bool:

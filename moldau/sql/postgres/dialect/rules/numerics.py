@@ -22,6 +22,7 @@ from moldau.sql.postgres.dialect.model import (
     TEXT,
     Type,
     Value,
+    exact_text,
     numeric,
     string,
     typed,
@@ -37,6 +38,7 @@ _SIGNIFICANT_DIGITS = 16
 _MATH = decimal.Context(prec=160, rounding=decimal.ROUND_HALF_UP, Emax=1000, Emin=-1000)
 _QUICK_MATH = decimal.Context(prec=45, Emax=1000, Emin=-1000)
 _NUMBER = re.compile(r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?\s*", re.ASCII)
+_OPERATORS = {"+": _MATH.add, "-": _MATH.subtract, "*": _MATH.multiply, "%": _MATH.remainder}
 _FUNCTIONS = {
     "sqrt": _QUICK_MATH.sqrt,
     "exp": _QUICK_MATH.exp,
@@ -59,7 +61,8 @@ def _with_common_scale(call: Call) -> Value:
     common = common_type([left.type, right.type])
     is_padded = not any(kind.scale == common.scale and not kind.is_padded for kind in (left.type, right.type))
     kind = numeric(common.precision + 1, common.scale, is_padded=is_padded)
-    return typed(f"{typed(left, kind)} {call.name.replace('mod', '%')} {typed(right, kind)}", kind)
+    symbol = call.name.replace("mod", "%")
+    return _with_text(typed(f"{typed(left, kind)} {symbol} {typed(right, kind)}", kind), symbol, left, right)
 
 
 @rule("*(numeric, numeric) -> numeric")
@@ -67,24 +70,26 @@ def _multiply(call: Call) -> Value:
     left, right = call.arguments
     scale = left.type.scale + right.type.scale
     if scale > _PRODUCT_SCALE_MAX:
-        return typed(f"py_multiply({digits_of(left)}, {digits_of(right)})", INEXACT)
+        product = f"py_arithmetic({digits_of(left)}, '*', {digits_of(right)})"
+        return _with_text(typed(product, INEXACT), "*", left, right)
     kind = numeric(
         left.type.precision + right.type.precision, scale, is_padded=left.type.is_padded or right.type.is_padded
     )
     # Without the cast, DuckDB would limit the product of two short numbers to 18 digits.
-    return typed(f"{typed(left, numeric(kind.precision, left.type.scale))} * {right}", kind)
+    product = f"{typed(left, numeric(kind.precision, left.type.scale))} * {right}"
+    return _with_text(typed(product, kind), "*", left, right)
 
 
 @rule("/(numeric, numeric) -> numeric")
 def _divide(call: Call) -> Value:
     left, right = call.arguments
-    quotient = _quotient_text(left, right)
+    quotient = f"py_divide({digits_of(left)}, {digits_of(right)})"
     # Dividing by a constant such as 100 is common for every row, and is an exact multiplication.
     if right.literal and (divisor := _number(right.literal)):
         reciprocal = _MATH.divide(1, divisor)
         if left.type.scale + _scale(reciprocal) <= _SIGNIFICANT_DIGITS // 2:
             quotient = call.context.call("*", left, string(f"{reciprocal:f}")).sql
-    return replace(typed(quotient, INEXACT), quotient_of=(left, right))
+    return replace(_with_text(typed(quotient, INEXACT), "/", left, right), quotient_of=(left, right))
 
 
 @rule("div(numeric, numeric) -> numeric")
@@ -159,15 +164,18 @@ def _text_to_numeric(_context: Context, value: Value, target: Type) -> Value:
 
 @cast_rule("numeric", "text")
 def _numeric_to_text(_context: Context, value: Value, _target: Type) -> str:
-    if value.quotient_of and not any(part.type.is_padded for part in value.quotient_of):
-        return _quotient_text(*value.quotient_of)
+    if value.type.is_padded and value.text:
+        return value.text
     if value.type.is_padded:
         raise unsupported("the text of a numeric whose decimal places vary", "fix them with round(..., PLACES)")
     return value.sql
 
 
-def _quotient_text(left: Value, right: Value) -> str:
-    return f"py_divide({digits_of(left)}, {digits_of(right)})"
+def _with_text(result: Value, symbol: str, left: Value, right: Value) -> Value:
+    """Add PostgreSQL's text to an operator's result, if its places vary and the texts of both operands are known."""
+    if not (result.type.is_padded and exact_text(left) and exact_text(right)):
+        return result
+    return replace(result, text=f"py_arithmetic({exact_text(left)}, '{symbol}', {exact_text(right)})")
 
 
 def _divided_units(template: str, context: Context, left: Value, right: Value) -> Value:
@@ -198,10 +206,14 @@ def py_round(text: str, places: int, truncates: bool) -> str:
     return f"{Decimal(text).quantize(unit, decimal.ROUND_DOWN if truncates else None, _MATH):f}"
 
 
-@python_function("VARCHAR", "VARCHAR", result="VARCHAR")
-def py_multiply(left: str, right: str) -> str:
-    """Return an exact product."""
-    return f"{_MATH.multiply(Decimal(left), Decimal(right)):f}"
+@python_function("VARCHAR", "VARCHAR", "VARCHAR", result="VARCHAR")
+def py_arithmetic(left: str, symbol: str, right: str) -> str:
+    """Apply an operator, and return its result with the decimal places that PostgreSQL gives it."""
+    if symbol == "/":
+        return py_divide(left, right)
+    if symbol == "%" and not Decimal(right):
+        raise ZeroDivisionError("division by zero")
+    return f"{_OPERATORS[symbol](Decimal(left), Decimal(right)):zf}"
 
 
 @python_function("VARCHAR", "VARCHAR", result="VARCHAR")
