@@ -98,9 +98,22 @@ class TwoProcesses:
         """Raises ClientFailed if the results are wrong."""
         application, bootstrap = f"{query}-{next(self._numbers)}", self._broker.bootstrap
         command = [
-            *("env", f"NEXMARK_QUERY={query}", f"NEXMARK_APPLICATION={application}"),
-            *(sys.executable, "-m", "moldau", "streams", "run", "bench.nexmark.program:app"),
-            *("-b", bootstrap, "--http", "", "--once", "--processes", str(processes)),
+            "env",
+            f"NEXMARK_QUERY={query}",
+            f"NEXMARK_APPLICATION={application}",
+            sys.executable,
+            "-m",
+            "moldau",
+            "streams",
+            "run",
+            "bench.nexmark.program:app",
+            "-b",
+            bootstrap,
+            "--http",
+            "",
+            "--once",
+            "--processes",
+            str(processes),
         ]
         log = self._broker.directory / f"{application}.log"
         # This isolation level does not wait for open transactions.

@@ -11,6 +11,7 @@ import re
 import subprocess
 import tomllib
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
@@ -24,6 +25,7 @@ MARKERS = ("TO" + "DO", "FIX" + "ME", "XX" + "X", "HA" + "CK")
 MARKERS_OF_UNFINISHED_WORK = re.compile(rf"\b(?:{'|'.join(MARKERS)})\b")
 CLASS_HEADER = re.compile(r"class (\w+)\(([^)]*)\)")
 CALL_AT_LINE_START = re.compile(r"\n *(?:\w+\.)*(\w+)\(")
+STARRED_LINE = re.compile(r"^ *(\*[(\[].*[)\]]),?(?:  #.*)?$", re.MULTILINE)
 SOURCES = ("moldau", "bench", "tests", "tools", "examples")
 
 
@@ -118,6 +120,26 @@ def test_no_exception_is_built_but_not_raised() -> None:
 def test_the_check_for_unraised_exceptions_sees_one() -> None:
     source = "def f():\n    errors.ConfigError('no raise')\n    raise ValueError('raised')\n"
     assert unraised(source, exception_names()) == [2]
+
+
+def packed_lines(source: str) -> list[str]:
+    """Return the lines that unpack a literal tuple or list, which only keeps the formatter from splitting its items."""
+    packed = []
+    for line in STARRED_LINE.findall(source):
+        with suppress(SyntaxError):  # the line may be part of a string
+            match ast.parse(f"[{line}]", mode="eval").body:
+                case ast.List(elts=[ast.Starred(value=ast.Tuple() | ast.List()), *_]):
+                    packed.append(line)
+    return packed
+
+
+def test_no_line_packs_its_items() -> None:
+    assert {short(path): lines for path, source in sources().items() if (lines := packed_lines(source))} == {}
+
+
+def test_the_check_for_packed_lines_allows_generators_and_conditions() -> None:
+    source = "f(\n    *(a, b),\n    *[c, d],  # why\n    *(x for x in y),\n    *((a, b) if c else ()),\n)"
+    assert packed_lines(source) == ["*(a, b)", "*[c, d]"]
 
 
 def test_nothing_is_marked_as_unfinished() -> None:

@@ -74,23 +74,31 @@ _OAUTH_OPTIONS = {
 # These settings are dropped, because they apply only to the Java tools.
 _JAVA_ONLY = frozenset(
     {
-        *(
-            "auto.include.jmx.reporter",
-            "client.dns.lookup",
-            "default.api.timeout.ms",
-            "key.deserializer",
-            "key.serializer",
-        ),
-        *("metric.reporters", "receive.buffer.bytes", "send.buffer.bytes", "socket.connection.setup.timeout.max.ms"),
-        *("sasl.client.callback.handler.class", "sasl.oauthbearer.jwt.retriever.class", "security.providers"),
-        *(
-            "sasl.oauthbearer.jwt.validator.class",
-            "sasl.oauthbearer.header.urlencode",
-            "sasl.oauthbearer.scope.claim.name",
-        ),
-        *("ssl.enabled.protocols", "ssl.keystore.type", "ssl.keymanager.algorithm", "ssl.trustmanager.algorithm"),
-        *("ssl.protocol", "ssl.provider", "ssl.truststore.password", "ssl.truststore.type"),
-        *("value.deserializer", "value.serializer"),
+        "auto.include.jmx.reporter",
+        "client.dns.lookup",
+        "default.api.timeout.ms",
+        "key.deserializer",
+        "key.serializer",
+        "metric.reporters",
+        "receive.buffer.bytes",
+        "send.buffer.bytes",
+        "socket.connection.setup.timeout.max.ms",
+        "sasl.client.callback.handler.class",
+        "sasl.oauthbearer.jwt.retriever.class",
+        "security.providers",
+        "sasl.oauthbearer.jwt.validator.class",
+        "sasl.oauthbearer.header.urlencode",
+        "sasl.oauthbearer.scope.claim.name",
+        "ssl.enabled.protocols",
+        "ssl.keystore.type",
+        "ssl.keymanager.algorithm",
+        "ssl.trustmanager.algorithm",
+        "ssl.protocol",
+        "ssl.provider",
+        "ssl.truststore.password",
+        "ssl.truststore.type",
+        "value.deserializer",
+        "value.serializer",
     }
 )
 _JAVA_LOGIN_PREFIX = "sasl.login."  # also dropped; these control how Java clients refresh credentials

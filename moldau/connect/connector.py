@@ -500,8 +500,24 @@ def _nothing_pending() -> None:
 
 
 _METHODS = (
-    *("check", "start", "stop", "interrupt", "divide", "open_resource", "poll", "committed", "release_for_pause"),
-    *("open", "change_offsets", "put", "begin_put", "flush", "close", "tick", "finish", "takes_repeated_rows"),
+    "check",
+    "start",
+    "stop",
+    "interrupt",
+    "divide",
+    "open_resource",
+    "poll",
+    "committed",
+    "release_for_pause",
+    "open",
+    "change_offsets",
+    "put",
+    "begin_put",
+    "flush",
+    "close",
+    "tick",
+    "finish",
+    "takes_repeated_rows",
 )
 
 

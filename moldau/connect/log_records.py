@@ -72,7 +72,11 @@ class OmissionWarnings:
             self._by_target[target] += 1
             logger.warning(
                 "%s %s the field %.200r of log records%s: %s",
-                *(target, self._problem, field, self._effect, self._advice),
+                target,
+                self._problem,
+                field,
+                self._effect,
+                self._advice,
             )
             if self._is_exhausted(target):
                 logger.warning("%s %s too many fields of log records; no more are reported", target, self._problem)

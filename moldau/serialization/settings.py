@@ -40,8 +40,18 @@ _STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
 # Prefixes of Confluent's other serializer settings. Recognizing them lets the error say that such a setting is
 # unsupported.
 _PREFIXES: Final = (
-    *(_OWN_PREFIX, "basic.auth.", "bearer.auth.", "rule.", "use.latest.", "latest.cache.", "specific.avro."),
-    *("specific.protobuf.", "context.name.", "reference.subject.", "key.schema.id.", "value.schema.id."),
+    _OWN_PREFIX,
+    "basic.auth.",
+    "bearer.auth.",
+    "rule.",
+    "use.latest.",
+    "latest.cache.",
+    "specific.avro.",
+    "specific.protobuf.",
+    "context.name.",
+    "reference.subject.",
+    "key.schema.id.",
+    "value.schema.id.",
 )
 
 

@@ -39,9 +39,16 @@ EMBEDDED = [
 @pytest.mark.parametrize(
     "name",
     [
-        *("connection.password", "producer.override.sasl.jaas.config", "value.converter.basic.auth.user.info"),
-        *("value.converter.bearer.auth.token", "aws.secret.access.key", "apiKey", "db.pwd", "license.key"),
-        *("consumer.override.ssl.key.pem", "consumer.override.sasl.oauthbearer.client.secret"),
+        "connection.password",
+        "producer.override.sasl.jaas.config",
+        "value.converter.basic.auth.user.info",
+        "value.converter.bearer.auth.token",
+        "aws.secret.access.key",
+        "apiKey",
+        "db.pwd",
+        "license.key",
+        "consumer.override.ssl.key.pem",
+        "consumer.override.sasl.oauthbearer.client.secret",
     ],
 )
 def test_secret_settings_are_hidden_unless_they_are_references(name: str) -> None:

@@ -104,8 +104,10 @@ NAMED_LISTS: dict[str, tuple[str, ...]] = {
 # Lists of numbers or texts whose order Kafka leaves open.
 SETS = frozenset(
     {
-        *("TopicData.partitions", "Member.subscribed_topic_names"),
-        *("DescribeTopicPartitionsResponsePartition.isr_nodes", "MetadataResponsePartition.isr_nodes"),
+        "TopicData.partitions",
+        "Member.subscribed_topic_names",
+        "DescribeTopicPartitionsResponsePartition.isr_nodes",
+        "MetadataResponsePartition.isr_nodes",
     }
 )
 NEAR_MS = 3_600_000

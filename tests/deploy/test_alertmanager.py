@@ -72,12 +72,11 @@ def alertmanager(directory: Path) -> Iterator[tuple[str, list[dict[str, Any]]]]:
         path.write_text(yaml.safe_dump(config))
         address = f"127.0.0.1:{free_port()}"
         command = [
-            *(
-                requirements.need("prometheus-alertmanager"),
-                f"--config.file={path}",
-                f"--storage.path={directory}/state",
-            ),
-            *(f"--web.listen-address={address}", "--cluster.listen-address="),
+            requirements.need("prometheus-alertmanager"),
+            f"--config.file={path}",
+            f"--storage.path={directory}/state",
+            f"--web.listen-address={address}",
+            "--cluster.listen-address=",
         ]
         with (directory / "alertmanager.log").open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

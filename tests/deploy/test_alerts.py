@@ -88,50 +88,61 @@ CASES: dict[str, Case] = {
     "MoldauPartDegraded": Case(3, part("degraded", "0 1x5"), {"it is idle": part("idle", "1x5")}),
     "MoldauDown": Case(4, {"up": "1 0x5"}, {"it answers": {"up": "1x5"}, "a restart": {"up": "1 0 1x5"}}),
     "MoldauBrokerAway": Case(
-        *(5, {"kafka_controller_kafkacontroller_fencedbrokercount": "0 1x9"}),
+        5,
+        {"kafka_controller_kafkacontroller_fencedbrokercount": "0 1x9"},
         {"a restart": {"kafka_controller_kafkacontroller_fencedbrokercount": "0 1 1 0x9"}},
     ),
     "MoldauNoActiveController": Case(
-        *(3, {"kafka_server_raftmetrics_current_leader": "1 -1x5"}),
+        3,
+        {"kafka_server_raftmetrics_current_leader": "1 -1x5"},
         {"an election": {"kafka_server_raftmetrics_current_leader": "1 -1 2x5"}},
     ),
     "MoldauOfflinePartitions": Case(
-        *(3, {"kafka_controller_kafkacontroller_offlinepartitionscount": "0 4x5"}),
+        3,
+        {"kafka_controller_kafkacontroller_offlinepartitionscount": "0 4x5"},
         {"none": {"kafka_controller_kafkacontroller_offlinepartitionscount": "0x5"}},
     ),
     "MoldauUnderMinIsr": Case(
-        *(4, {"kafka_server_replicamanager_underminisrpartitioncount": "0 2x5"}),
+        4,
+        {"kafka_server_replicamanager_underminisrpartitioncount": "0 2x5"},
         {"a moment": {"kafka_server_replicamanager_underminisrpartitioncount": "0 2 0x5"}},
     ),
     "MoldauUnderReplicated": Case(
-        *(8, {"kafka_server_replicamanager_underreplicatedpartitions": "0 3x9"}),
+        8,
+        {"kafka_server_replicamanager_underreplicatedpartitions": "0 3x9"},
         {"a restart": {"kafka_server_replicamanager_underreplicatedpartitions": "0 3 3 3 0x9"}},
     ),
     "MoldauTransactionHangs": Case(
-        *(3, {"kafka_server_replicamanager_partitionswithlatetransactionscount": "0 1x5"}),
+        3,
+        {"kafka_server_replicamanager_partitionswithlatetransactionscount": "0 1x5"},
         {"it was aborted": {"kafka_server_replicamanager_partitionswithlatetransactionscount": "1 0x5"}},
     ),
     "MoldauLoopBusy": Case(
-        *(15, {"kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.1x20"}),
+        15,
+        {"kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.1x20"},
         {"half busy": {"kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.5x20"}},
     ),
     "MoldauConnectionsRefused": Case(
-        *(6, {"moldau_connections_refused_total": "0+5x9"}),
+        6,
+        {"moldau_connections_refused_total": "0+5x9"},
         {"long ago": {"moldau_connections_refused_total": "5x9"}},
     ),
     "MoldauFewDescriptorsLeft": Case(
-        *(8, {"process_open_fds": "950x9", "process_max_fds": "1000x9"}),
+        8,
+        {"process_open_fds": "950x9", "process_max_fds": "1000x9"},
         {"enough": {"process_open_fds": "500x9", "process_max_fds": "1000x9"}},
     ),
     "MoldauLogDirectoryOffline": Case(
-        *(1, {"kafka_log_logmanager_offlinelogdirectorycount": "1x2"}),
+        1,
+        {"kafka_log_logmanager_offlinelogdirectorycount": "1x2"},
         {"all are online": {"kafka_log_logmanager_offlinelogdirectorycount": "0x2"}},
     ),
     "MoldauWriteFailures": Case(
-        *(3, {"moldau_log_write_failures_total": "0+1x5"}), {"none": {"moldau_log_write_failures_total": "0x5"}}
+        3, {"moldau_log_write_failures_total": "0+1x5"}, {"none": {"moldau_log_write_failures_total": "0x5"}}
     ),
     "MoldauDiskWillBeFull": Case(
-        *(55, free(450, -25)),
+        55,
+        free(450, -25),
         {
             "it fills slowly": free(450, -5),
             "an ample disk with a busy hour": free(900, -40),
@@ -140,60 +151,72 @@ CASES: dict[str, Case] = {
     ),
     "MoldauDiskFillsUp": Case(8, free(60, 0), {"half is free": free(500, 0)}),
     "MoldauSlowDisk": Case(
-        *(15, {"moldau_fsync_seconds_sum": "0+60x20", "moldau_fsync_seconds_count": "0+100x20"}),
+        15,
+        {"moldau_fsync_seconds_sum": "0+60x20", "moldau_fsync_seconds_count": "0+100x20"},
         {"quick": {"moldau_fsync_seconds_sum": "0+1x20", "moldau_fsync_seconds_count": "0+100x20"}},
     ),
     "MoldauCompactionFails": Case(
-        *(35, {"kafka_log_logcleanermanager_uncleanable_partitions_count": "1x40"}),
+        35,
+        {"kafka_log_logcleanermanager_uncleanable_partitions_count": "1x40"},
         {"tried again": {"kafka_log_logcleanermanager_uncleanable_partitions_count": "1x10 0x30"}},
     ),
     "MoldauUncleanElection": Case(
-        *(70, {"kafka_controller_controllerstats_uncleanleaderelections_total": "_x65 1x10"}),
+        70,
+        {"kafka_controller_controllerstats_uncleanleaderelections_total": "_x65 1x10"},
         {"long ago": {"kafka_controller_controllerstats_uncleanleaderelections_total": "1x80"}},
     ),
     "MoldauRemoteStorageBlocked": Case(
-        *(100, {"moldau_remote_blocked_partitions": "0 3x100", UPLOAD_LAG: "0+1x100"}),
+        100,
+        {"moldau_remote_blocked_partitions": "0 3x100", UPLOAD_LAG: "0+1x100"},
         {"a short outage": {"moldau_remote_blocked_partitions": "0x95 3x5"}},
     ),
     "MoldauRemoteUploadsLag": Case(
-        *(100, {UPLOAD_LAG: "0+1x100", "moldau_remote_blocked_partitions": "0x100"}),
+        100,
+        {UPLOAD_LAG: "0+1x100", "moldau_remote_blocked_partitions": "0x100"},
         {
             "a steady backlog": {UPLOAD_LAG: "5x100"},
             "a large topic was just tiered": {UPLOAD_LAG: "0x45 900-1x55"},
         },
     ),
     "MoldauRemoteRecordsUnreadable": Case(
-        *(7, {"moldau_remote_unreadable_partitions": "0 1x9"}),
+        7,
+        {"moldau_remote_unreadable_partitions": "0 1x9"},
         {"a retry succeeded": {"moldau_remote_unreadable_partitions": "0x5 1 1 0"}},
     ),
     "MoldauRemotePurgeBlocked": Case(
-        *(70, {"moldau_remote_purge_blocked": "1x30 0 1x40"}),
+        70,
+        {"moldau_remote_purge_blocked": "1x30 0 1x40"},
         {"a short outage": {"moldau_remote_purge_blocked": "0x50 1x20"}},
     ),
     "MoldauBalancerPaused": Case(
-        *(250, {'moldau_balancer_state{state="paused"}': "1x100 0 1x150"}),
+        250,
+        {'moldau_balancer_state{state="paused"}': "1x100 0 1x150"},
         {
             "two hours of maintenance": {'moldau_balancer_state{state="paused"}': "0x130 1x120"},
             "it is off": {'moldau_balancer_state{state="off"}': "1x250"},
         },
     ),
     "MoldauBalancerProblems": Case(
-        *(65, {"moldau_balancer_problems": "2x30 0 2x35"}), {"solved": {"moldau_balancer_problems": "1x30 0x35"}}
+        65, {"moldau_balancer_problems": "2x30 0 2x35"}, {"solved": {"moldau_balancer_problems": "1x30 0x35"}}
     ),
     "MoldauBalancerMovesStalled": Case(
-        *(20, {"moldau_balancer_stalled_moves": "3x20"}),
+        20,
+        {"moldau_balancer_stalled_moves": "3x20"},
         {"a broker restarted": {"moldau_balancer_stalled_moves": "0x12 3x3 0x5"}},
     ),
     "MoldauCertificateEndsSoon": Case(
-        *(15, {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{10 * DAY_S}x20"}),
+        15,
+        {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{10 * DAY_S}x20"},
         {"a month is left": {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{30 * DAY_S}x20"}},
     ),
     "MoldauCertificateEnds": Case(
-        *(1, {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{DAY_S}x2"}),
+        1,
+        {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{DAY_S}x2"},
         {"a week is left": {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{7 * DAY_S}x2"}},
     ),
     "MoldauConsumerLagGrows": Case(
-        *(60, lag("0+1000x60")),
+        60,
+        lag("0+1000x60"),
         {
             "large but steady": lag("5000000x60"),
             "a burst that is worked off": lag("0x20 100000x5 100000-10000x10 0x30"),
@@ -209,22 +232,26 @@ CASES: dict[str, Case] = {
         },
     ),
     "MoldauDeadLettersBlocked": Case(
-        *(5, {"moldau_sharegroup_blocked_dead_letters": "0 3x5"}),
+        5,
+        {"moldau_sharegroup_blocked_dead_letters": "0 3x5"},
         {"a slow election": {"moldau_sharegroup_blocked_dead_letters": "0x4 3"}},
     ),
     "MoldauShareGroupDropsRecords": Case(
-        *(20, {"moldau_sharegroup_dropped_records_total": "0x15 1x5"}),
+        20,
+        {"moldau_sharegroup_dropped_records_total": "0x15 1x5"},
         {
             "long ago": {"moldau_sharegroup_dropped_records_total": "0 1x20"},
             "it has dead letters": {"moldau_sharegroup_exhausted_records_total": "0+1x20"},
         },
     ),
     "MoldauShareGroupLosesRecords": Case(
-        *(20, {"moldau_sharegroup_deleted_records_total": "0x15 1x5"}),
+        20,
+        {"moldau_sharegroup_deleted_records_total": "0x15 1x5"},
         {"long ago": {"moldau_sharegroup_deleted_records_total": "0 1x20"}},
     ),
     "MoldauTenantNearLimit": Case(
-        *(20, tenant(usage="170x20", limit="200x20", rejections_total="0x20")),
+        20,
+        tenant(usage="170x20", limit="200x20", rejections_total="0x20"),
         {
             "half is used": tenant(usage="100x20", limit="200x20"),
             "it has no limit": tenant(usage="170x20"),
@@ -233,18 +260,21 @@ CASES: dict[str, Case] = {
         },
     ),
     "MoldauTenantAtLimit": Case(
-        *(20, tenant(usage="200x20", limit="200x20", rejections_total="0+1x20")),
+        20,
+        tenant(usage="200x20", limit="200x20", rejections_total="0+1x20"),
         {
             "rejected long ago": tenant(rejections_total="0 5x20"),
             "throttled for a moment": tenant(throttle_seconds_total="0x15 3x5"),
         },
     ),
     "MoldauConnectorFails": Case(
-        *(30, {'moldau_connect_restarts{connector="logs",task="0"}': "0+1x30"}),
+        30,
+        {'moldau_connect_restarts{connector="logs",task="0"}': "0+1x30"},
         {"it came back": {'moldau_connect_restarts{connector="logs",task="0"}': "0 1x30"}},
     ),
     "MoldauReplicationSlotLags": Case(
-        *(20, slot("slot_lag_bytes", f"{2 * GB}x20")),
+        20,
+        slot("slot_lag_bytes", f"{2 * GB}x20"),
         {
             "a large transaction": slot("slot_lag_bytes", f"0x9 {2 * GB}x10"),
             "another gauge": slot("slot_retained_bytes", f"{2 * GB}x20"),
@@ -252,7 +282,8 @@ CASES: dict[str, Case] = {
         },
     ),
     "MoldauStreamsDropsRecords": Case(
-        *(10, {'moldau_streams_dropped_records{program="views",reason="late"}': "0+3x10"}),
+        10,
+        {'moldau_streams_dropped_records{program="views",reason="late"}': "0+3x10"},
         {
             "none since": {'moldau_streams_dropped_records{program="views",reason="late"}': "3x10"},
             "an inner join": {'moldau_streams_dropped_records{program="views",reason="unmatched"}': "0+3x10"},

@@ -87,12 +87,20 @@ CLIENTS: dict[str, Foreign] = {
     client.name: client
     for client in (
         Foreign(
-            *("kafkajs", "kafkajs", ("node", "npm"), NPM, ("node", "story.js")),
+            "kafkajs",
+            "kafkajs",
+            ("node", "npm"),
+            NPM,
+            ("node", "story.js"),
             others={"transactions": ("node", "transactions.js")},
         ),
         Foreign("platformatic", "platformatic", ("node>=20", "npm"), NPM, ("node", "story.js")),
         Foreign(
-            *("franz-go", "franz_go", ("go",), FRANZ_GO, ("./story",)),
+            "franz-go",
+            "franz_go",
+            ("go",),
+            FRANZ_GO,
+            ("./story",),
             others={name: (f"./programs/{name}",) for name in ("transactions", "transformer", "share")},
         ),
         Foreign("kafka-go", "kafka_go", ("go",), GO, ("./story",)),
@@ -107,7 +115,9 @@ CLIENTS: dict[str, Foreign] = {
         _java_transactions("4.3.1"),
         _java_transactions("4.4.0"),
         Foreign(
-            *("java-exactly-once", "java_exactly_once", JDK),
+            "java-exactly-once",
+            "java_exactly_once",
+            JDK,
             (_resolve(), _compile("Transactions.java", "Sums.java", "ViewCounts.java")),
             _class("Transactions"),
             others={
@@ -121,7 +131,10 @@ CLIENTS: dict[str, Foreign] = {
         Foreign("pgx", "pgx", ("go",), GO, ("./story",)),
         Foreign("superset", "superset", (), PIP, ("venv/bin/superset",)),
         Foreign(
-            *("kafka-connect", "kafka_connect", ("java", "mvn"), (_resolve(),)),
+            "kafka-connect",
+            "kafka_connect",
+            ("java", "mvn"),
+            (_resolve(),),
             # The heap of Kafka's own start script.
             ("java", "-Xms256M", "-Xmx2G", "-cp", "libs/*", "org.apache.kafka.connect.cli.ConnectStandalone"),
         ),

@@ -47,11 +47,23 @@ _PIPE_WAIT_S = 0.002
 # Settings of ordinary consumers, which librdkafka rejects for a share consumer. A client's config file may have them.
 _CONSUMER_ONLY = frozenset(
     {
-        *("auto.offset.reset", "isolation.level", "enable.auto.commit", "auto.commit.interval.ms"),
-        *("enable.auto.offset.store", "enable.partition.eof", "session.timeout.ms", "heartbeat.interval.ms"),
-        *("group.instance.id", "group.protocol", "group.protocol.type", "group.remote.assignor"),
-        *("partition.assignment.strategy", "queued.min.messages", "queued.max.messages.kbytes"),
-        *("fetch.queue.backoff.ms", "fetch.error.backoff.ms"),
+        "auto.offset.reset",
+        "isolation.level",
+        "enable.auto.commit",
+        "auto.commit.interval.ms",
+        "enable.auto.offset.store",
+        "enable.partition.eof",
+        "session.timeout.ms",
+        "heartbeat.interval.ms",
+        "group.instance.id",
+        "group.protocol",
+        "group.protocol.type",
+        "group.remote.assignor",
+        "partition.assignment.strategy",
+        "queued.min.messages",
+        "queued.max.messages.kbytes",
+        "fetch.queue.backoff.ms",
+        "fetch.error.backoff.ms",
     }
 )
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}

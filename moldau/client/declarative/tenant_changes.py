@@ -15,8 +15,11 @@ from moldau.security.tenants import settings
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 _REJECTIONS = (
-    *(ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, ErrorCode.POLICY_VIOLATION),
-    *(ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION),
+    ErrorCode.INVALID_CONFIG,
+    ErrorCode.INVALID_REQUEST,
+    ErrorCode.POLICY_VIOLATION,
+    ErrorCode.SECURITY_DISABLED,
+    ErrorCode.UNSUPPORTED_VERSION,
 )
 
 

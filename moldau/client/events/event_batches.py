@@ -144,10 +144,23 @@ def encode_append(
         return encode_events([(stream, expected, events)], id, now_ms, trace)
     ((type, data, _),) = events
     key, version, append_id = stream.encode(), b"%d" % (expected + 1), id.encode()
-    body = b"".join((
-        b"\0\0\0", _varint(len(key)), key, _varint(len(data)), data, b"\x06", _type_header(type),
-        _VERSION, _varint(len(version)), version, _ID, _varint(len(append_id)), append_id,
-    ))  # fmt: skip
+    body = b"".join(
+        (
+            b"\0\0\0",
+            _varint(len(key)),
+            key,
+            _varint(len(data)),
+            data,
+            b"\x06",
+            _type_header(type),
+            _VERSION,
+            _varint(len(version)),
+            version,
+            _ID,
+            _varint(len(append_id)),
+            append_id,
+        )
+    )
     records = _varint(len(body)) + body
     length = HEADER_SIZE - LENGTH_FROM + len(records)
     return with_checksum(HEADER.pack(0, length, -1, MAGIC, 0, 0, 0, now_ms, now_ms, -1, -1, -1, 1), records)

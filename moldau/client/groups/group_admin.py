@@ -247,7 +247,12 @@ def _describe_classic(link: BrokerConnection, node_id: int, names: list[str], op
             for member in sorted(group.members, key=lambda member: member.member_id)
         )
         state = GroupDescription(
-            *(group.group_id, group.group_state.lower(), CLASSIC, node_id, group.protocol_data, members),
+            group.group_id,
+            group.group_state.lower(),
+            CLASSIC,
+            node_id,
+            group.protocol_data,
+            members,
             operations=group.authorized_operations,
         )
         yield state, group.error_code, group.error_message
@@ -294,7 +299,12 @@ def _describe_share(link: BrokerConnection, node_id: int, names: list[str], oper
 def _with_epochs(group: Any, kind: str, node_id: int, members: tuple[MemberDescription, ...]) -> GroupDescription:
     """Convert the DescribedGroup of a KIP-848 group or a share group to a GroupDescription."""
     return GroupDescription(
-        *(group.group_id, group.group_state.lower(), kind, node_id, group.assignor_name, members),
+        group.group_id,
+        group.group_state.lower(),
+        kind,
+        node_id,
+        group.assignor_name,
+        members,
         operations=group.authorized_operations,
         epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,

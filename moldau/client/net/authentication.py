@@ -23,10 +23,22 @@ _CONTEXTS_MAX = 64
 # The connection and login settings that Moldau's own Kafka client and librdkafka interpret in the same way.
 CONNECTION_SETTINGS = frozenset(
     {
-        *("bootstrap.servers", "client.id", "log_level", "security.protocol"),
-        *("sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"),
-        *("enable.ssl.certificate.verification", "ssl.ca.location", "ssl.ca.pem", "ssl.certificate.location"),
-        *("ssl.certificate.pem", "ssl.endpoint.identification.algorithm", "ssl.key.location", "ssl.key.password"),
+        "bootstrap.servers",
+        "client.id",
+        "log_level",
+        "security.protocol",
+        "sasl.mechanism",
+        "sasl.mechanisms",
+        "sasl.password",
+        "sasl.username",
+        "enable.ssl.certificate.verification",
+        "ssl.ca.location",
+        "ssl.ca.pem",
+        "ssl.certificate.location",
+        "ssl.certificate.pem",
+        "ssl.endpoint.identification.algorithm",
+        "ssl.key.location",
+        "ssl.key.password",
         "ssl.key.pem",
     }
 )

@@ -75,7 +75,9 @@ class AssignedTasks:
             if assigned.stopper is None:
                 view = task_view(assigned.task, self._context.worker_id)
                 details = StatusDetails(
-                    *(self._context.membership.name, assigned.commit_offset, assigned.restart_offset),
+                    self._context.membership.name,
+                    assigned.commit_offset,
+                    assigned.restart_offset,
                     failure=view.failure,
                     records=view.records,
                     skipped=view.skipped,

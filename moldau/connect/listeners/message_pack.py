@@ -36,8 +36,12 @@ def _formats() -> list[tuple[int, Any, struct.Struct | None]]:
         table |= {first + size: (kind, size, None) for size in range(count)}
     table |= {0xD4 + power: (_EXTENSION, 1 << power, None) for power in range(5)}
     for kind, first, codes in (
-        *((_BYTES, 0xC4, "BHI"), (_EXTENSION, 0xC7, "BHI"), (_NUMBER, 0xCA, "fdBHIQbhiq")),
-        *((_BYTES, 0xD9, "BHI"), (_ARRAY, 0xDC, "HI"), (_MAP, 0xDE, "HI")),
+        (_BYTES, 0xC4, "BHI"),
+        (_EXTENSION, 0xC7, "BHI"),
+        (_NUMBER, 0xCA, "fdBHIQbhiq"),
+        (_BYTES, 0xD9, "BHI"),
+        (_ARRAY, 0xDC, "HI"),
+        (_MAP, 0xDE, "HI"),
     ):
         table |= {first + index: (kind, 0, struct.Struct(f">{code}")) for index, code in enumerate(codes)}
     return [table[byte] for byte in range(256)]

@@ -69,10 +69,16 @@ class AccessBatches:
             map(_SEVERITIES.__getitem__, status),
             request,
             *map(repeat, own.values()),
-            *(client, _replaced(user, _NULL), method, path, protocol),
+            client,
+            _replaced(user, _NULL),
+            method,
+            path,
+            protocol,
             map(_STATUSES.__getitem__, status),
             map(int, _replaced(size, _ZERO)),
-            *(_replaced(referrer, _NULL), _replaced(agent, _NULL), _replaced(rest, _ABSENT)),
+            _replaced(referrer, _NULL),
+            _replaced(agent, _NULL),
+            _replaced(rest, _ABSENT),
         )
         return finish(structs), others
 

@@ -28,14 +28,38 @@ _MESSAGES = ("message", "msg", "event", "text")
 # Further names for the time, severity and message. They are specific to one program or library, or to CSV exports.
 # These fields always stay in the record.
 _OTHER_TIMES = (
-    *("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP", "t.$date", "@t"),
-    *("timeMillis", "instant.epochSecond", "time_iso8601", "time_local"),
-    *("Timestamp", "TIMESTAMP", "Time", "TIME"),
+    "_SOURCE_REALTIME_TIMESTAMP",
+    "__REALTIME_TIMESTAMP",
+    "t.$date",
+    "@t",
+    "timeMillis",
+    "instant.epochSecond",
+    "time_iso8601",
+    "time_local",
+    "Timestamp",
+    "TIMESTAMP",
+    "Time",
+    "TIME",
 )
 _OTHER_LEVELS = (
-    *("level_name", "@level", "levelName", "logLevel", "level.name", "record.level.name", "_meta.logLevelName"),
-    *("severityText", "severity_text", "SeverityText", "error_severity", "@l"),
-    *("LogLevel", "Level", "LEVEL", "Severity", "SEVERITY", "PRIORITY"),
+    "level_name",
+    "@level",
+    "levelName",
+    "logLevel",
+    "level.name",
+    "record.level.name",
+    "_meta.logLevelName",
+    "severityText",
+    "severity_text",
+    "SeverityText",
+    "error_severity",
+    "@l",
+    "LogLevel",
+    "Level",
+    "LEVEL",
+    "Severity",
+    "SEVERITY",
+    "PRIORITY",
 )
 _OTHER_MESSAGES = ("MESSAGE", "@m", "@message", "Message", "RenderedMessage")
 # A `priority` field may belong to application data, such as a job or a ticket. A number there counts as a syslog

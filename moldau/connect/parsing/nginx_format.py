@@ -28,8 +28,15 @@ _VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 _BYTE = re.compile(rb"\\x([0-9A-Fa-f]{2})")
 
 _INTEGERS = (
-    *("status", "body_bytes_sent", "bytes_sent", "request_length", "connection", "connection_requests"),
-    *("remote_port", "server_port", "pid"),
+    "status",
+    "body_bytes_sent",
+    "bytes_sent",
+    "request_length",
+    "connection",
+    "connection_requests",
+    "remote_port",
+    "server_port",
+    "pid",
 )
 # These nginx variables hold a list, with one value for each upstream server that nginx tried.
 _OF_UPSTREAMS = {

@@ -37,19 +37,41 @@ from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 # These settings are ignored. They concern the JVM, Kafka Connect's rebalance protocol, or its requests between workers.
 _IGNORED = frozenset(
     {
-        *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
-        *("config.storage.partitions", "connect.protocol", "connector.client.config.override.policy"),
-        *("metadata.max.age.ms", "metric.reporters", "metrics.num.samples", "metrics.recording.level"),
-        *("metrics.sample.window.ms", "offset.storage.file.filename", "plugin.discovery", "plugin.path"),
-        *("rest.advertised.listener", "scheduled.rebalance.max.delay.ms", "topic.creation.enable"),
-        *("topic.tracking.allow.reset", "topic.tracking.enable", "worker.sync.timeout.ms", "worker.unsync.backoff.ms"),
+        "access.control.allow.methods",
+        "access.control.allow.origin",
+        "admin.listeners",
+        "client.dns.lookup",
+        "config.storage.partitions",
+        "connect.protocol",
+        "connector.client.config.override.policy",
+        "metadata.max.age.ms",
+        "metric.reporters",
+        "metrics.num.samples",
+        "metrics.recording.level",
+        "metrics.sample.window.ms",
+        "offset.storage.file.filename",
+        "plugin.discovery",
+        "plugin.path",
+        "rest.advertised.listener",
+        "scheduled.rebalance.max.delay.ms",
+        "topic.creation.enable",
+        "topic.tracking.allow.reset",
+        "topic.tracking.enable",
+        "worker.sync.timeout.ms",
+        "worker.unsync.backoff.ms",
     }
 )
 _ONLY_IN_A_CLUSTER = frozenset(
     {
-        *("config.storage.replication.factor", "heartbeat.interval.ms", "rebalance.timeout.ms", "session.timeout.ms"),
-        *("rest.advertised.host.name", "rest.advertised.port", "status.storage.partitions"),
-        *("status.storage.replication.factor", "status.storage.topic"),
+        "config.storage.replication.factor",
+        "heartbeat.interval.ms",
+        "rebalance.timeout.ms",
+        "session.timeout.ms",
+        "rest.advertised.host.name",
+        "rest.advertised.port",
+        "status.storage.partitions",
+        "status.storage.replication.factor",
+        "status.storage.topic",
     }
 )
 _ONLY_ALONE = frozenset({"moldau.connectors.file"})

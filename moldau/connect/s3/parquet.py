@@ -115,7 +115,8 @@ class Parquet(FileFormat):
             logger.warning(
                 "%s: %.200r is empty in all records of a file, so it gets Parquet's null type. Some query engines "
                 "cannot combine such a file with other files. Set parquet.empty.fields to omit or keep",
-                *(self._name, paths[0]),
+                self._name,
+                paths[0],
             )
         return column_types.without_valueless(shape) if self._omits_valueless else shape
 

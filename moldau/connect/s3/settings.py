@@ -15,14 +15,25 @@ from moldau.connect.settings import BadSettings, Secret, Setting, collecting
 _FORMATS = ("JsonFormat", "ParquetFormat", "AvroFormat", "ByteArrayFormat")
 _PARTITIONERS = [f"{kind}Partitioner" for kind in ("Default", "Field", "TimeBased", "Hourly", "Daily")]
 _ACLS = (
-    *("private", "public-read", "public-read-write", "authenticated-read", "aws-exec-read"),
-    *("bucket-owner-read", "bucket-owner-full-control", "log-delivery-write"),
+    "private",
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "aws-exec-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
+    "log-delivery-write",
 )
 # These credentials providers are accepted, because Moldau looks for credentials in the same places.
 _PROVIDERS = (
-    *("DefaultAWSCredentialsProviderChain", "DefaultCredentialsProvider", "EnvironmentVariableCredentialsProvider"),
-    *("WebIdentityTokenCredentialsProvider", "WebIdentityTokenFileCredentialsProvider", "ContainerCredentialsProvider"),
-    *("InstanceProfileCredentialsProvider", "EC2ContainerCredentialsProviderWrapper"),
+    "DefaultAWSCredentialsProviderChain",
+    "DefaultCredentialsProvider",
+    "EnvironmentVariableCredentialsProvider",
+    "WebIdentityTokenCredentialsProvider",
+    "WebIdentityTokenFileCredentialsProvider",
+    "ContainerCredentialsProvider",
+    "InstanceProfileCredentialsProvider",
+    "EC2ContainerCredentialsProviderWrapper",
 )
 
 # Settings that name a Confluent class, with or without its package.
@@ -32,17 +43,33 @@ _PACKAGE = re.compile(r"io\.confluent\.connect\.(s3\.format\.\w+|storage\.partit
 _WITHOUT_EFFECT = frozenset(
     {
         # These are ignored because each object is uploaded in one request, which is retried without a limit.
-        *("s3.part.size", "s3.part.retries", "retry.backoff.ms", "s3.retry.backoff.ms"),
+        "s3.part.size",
+        "s3.part.retries",
+        "retry.backoff.ms",
+        "s3.retry.backoff.ms",
         "s3.http.send.expect.continue",
-        *("s3.elastic.buffer.enable", "s3.elastic.buffer.init.capacity", "shutdown.timeout.ms"),
-        *("max.write.duration.ms", "max.files.scan.limit", "enable.conditional.writes"),
+        "s3.elastic.buffer.enable",
+        "s3.elastic.buffer.init.capacity",
+        "shutdown.timeout.ms",
+        "max.write.duration.ms",
+        "max.files.scan.limit",
+        "enable.conditional.writes",
         # These affect only where files are split and Confluent's handling of schemas.
-        *("rotate.file.on.partition.change", "partitioner.max.open.files"),
-        *("schema.cache.size", "schemas.cache.config", "allow.optional.map.keys"),
+        "rotate.file.on.partition.change",
+        "partitioner.max.open.files",
+        "schema.cache.size",
+        "schemas.cache.config",
+        "allow.optional.map.keys",
         # These are for Hive or Confluent's licensing, or belong to other connectors.
-        *("schema.generator.class", "table.name.format", "confluent.license"),
-        *("confluent.topic.bootstrap.servers", "confluent.topic.replication.factor"),
-        *("hive.metastore.uris", "hive.conf.dir", "hive.home", "hive.database"),
+        "schema.generator.class",
+        "table.name.format",
+        "confluent.license",
+        "confluent.topic.bootstrap.servers",
+        "confluent.topic.replication.factor",
+        "hive.metastore.uris",
+        "hive.conf.dir",
+        "hive.home",
+        "hive.database",
     }
 )
 # Settings that Moldau supports only with certain values. Each has its accepted values and the advice for the error

@@ -131,7 +131,8 @@ class GenericDatabase(Database):
         del name
         self._warnings.warn(
             "polling %s can miss rows that commit late; set %s to the longest transaction's duration",
-            *(self._engine.dialect.name, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
+            self._engine.dialect.name,
+            "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms",
         )
         return unseen_writers() if counting else frozenset()
 

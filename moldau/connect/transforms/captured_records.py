@@ -99,7 +99,8 @@ class MarkedStep:
                 logger.warning(
                     "The transform %s skips the rows of %s that are captured again. If some rows never produced an "
                     "event, insert them into the source again. Avoid a snapshot signal: it would send every row",
-                    *(step.name, record.topic),
+                    step.name,
+                    record.topic,
                 )
             return None
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
@@ -144,7 +145,9 @@ class MarkedStep:
                 logger.warning(
                     "The field %s in %s cannot hold a value of its source, such as a zero date or an interval of "
                     "months. Sinks will not get the original value, because the transform %s may change that field",
-                    *(name, record.topic, step.name),
+                    name,
+                    record.topic,
+                    step.name,
                 )
 
     def _carried(self, apply: Apply, carrier: Record) -> Outcome:
@@ -164,7 +167,8 @@ class MarkedStep:
             logger.warning(
                 "The transform %s drops or rejects the delete event that marks the source of %s as empty. Target "
                 "tables keep their rows until the source table changes again",
-                *(self._step.name, topic),
+                self._step.name,
+                topic,
             )
         return outcome
 
@@ -177,12 +181,15 @@ class MarkedStep:
             logger.warning(
                 "The transform %s drops or rewrites deletes, so sinks of %s cannot delete or mark rows that were "
                 "removed without a delete event. Run `moldau connect verify` to list such rows",
-                *(self._step.name, mark.topic),
+                self._step.name,
+                mark.topic,
             )
         else:
             logger.warning(
                 "The transform %s may drop deletes, so copies of %s keep the rows that are gone from the source. If "
                 "it passes all deletes on, set transforms.%s.passes.deletes=true, and send the source a snapshot "
                 "signal for the table",
-                *(self._step.name, mark.topic, self._step.name),
+                self._step.name,
+                mark.topic,
+                self._step.name,
             )

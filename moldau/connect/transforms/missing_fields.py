@@ -68,7 +68,10 @@ class MissingFields:
         for field in self.unseen:
             logger.warning(
                 "transform %s names the field %s, but none of its first %d records had that field; %s",
-                *(self._step, field.name, self.records, self._advice(field)),
+                self._step,
+                field.name,
+                self.records,
+                self._advice(field),
             )
         self.unseen = {}
 

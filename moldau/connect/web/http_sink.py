@@ -192,14 +192,18 @@ class HttpSink(UrlSink):
             self.counts["web_page_responses"] += 1
             self.reminders.warn(
                 "%s: %s responds with a web page; if a proxy sent it, %d records may not have arrived",
-                *(self.name, self.endpoint.name, len(items)),
+                self.name,
+                self.endpoint.name,
+                len(items),
             )
         if response.status == HTTPStatus.MULTI_STATUS:
             self.counts["multi_status_responses"] += 1
             self.reminders.warn(
                 "%s: %s responds with status 207, so it may have rejected some of %d records; set batch.max.size=1 "
                 "to get a status for each record",
-                *(self.name, self.endpoint.name, len(items)),
+                self.name,
+                self.endpoint.name,
+                len(items),
             )
         return [], None
 

@@ -168,7 +168,12 @@ class LogEncoding(ABC):
 
 
 _NAMES = (
-    *("time_unix_nano", "observed_time_unix_nano", "severity_text", "severity_number", "event_name", *_IDS),
+    "time_unix_nano",
+    "observed_time_unix_nano",
+    "severity_text",
+    "severity_number",
+    "event_name",
+    *_IDS,
     *(f"{kind}_value" for kind in ("string", "bool", "int", "double", "bytes", "array", "kvlist")),
 )
 

@@ -240,9 +240,19 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
     (
         "this security setting is not supported, or is read only at startup",
         (
-            *("sasl.", "ssl.", "security.", "authorizer.", "super.users", "allow.everyone.", "principal.builder."),
-            *("delegation.token.", "connection.failed.authentication.", "connections.max.reauth.", "early.start."),
-            *("password.encoder.", _LISTENER_PREFIX),
+            "sasl.",
+            "ssl.",
+            "security.",
+            "authorizer.",
+            "super.users",
+            "allow.everyone.",
+            "principal.builder.",
+            "delegation.token.",
+            "connection.failed.authentication.",
+            "connections.max.reauth.",
+            "early.start.",
+            "password.encoder.",
+            _LISTENER_PREFIX,
         ),
     ),
     (
@@ -260,9 +270,17 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
     (
         "replication between nodes does not use it",
         (
-            *("replica.", "num.replica.", "leader.imbalance.", "auto.leader.rebalance.", "controlled.shutdown."),
-            *("unclean.leader.election.interval.", "inter.broker.", "broker.heartbeat.", "broker.session."),
-            *("initial.broker.registration.", "offsets.commit.required.acks"),
+            "replica.",
+            "num.replica.",
+            "leader.imbalance.",
+            "auto.leader.rebalance.",
+            "controlled.shutdown.",
+            "unclean.leader.election.interval.",
+            "inter.broker.",
+            "broker.heartbeat.",
+            "broker.session.",
+            "initial.broker.registration.",
+            "offsets.commit.required.acks",
         ),
     ),
     (

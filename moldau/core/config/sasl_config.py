@@ -28,8 +28,17 @@ _BROKER_WIDE_KEYS = ("connection.failed.authentication.delay.ms", "moldau.sasl.m
 ENABLED = "sasl.enabled.mechanisms"
 # Suffixes of Kafka's settings of type PASSWORD.
 _SECRET_SUFFIXES = (
-    *(JAAS, ".password", ".passphrase", ".keystore.key", ".certificate.chain", ".truststore.certificates"),
-    *(".secret", ".secret.key", ".master.key", ".secret.access.key", ".remote.storage.keys"),
+    JAAS,
+    ".password",
+    ".passphrase",
+    ".keystore.key",
+    ".certificate.chain",
+    ".truststore.certificates",
+    ".secret",
+    ".secret.key",
+    ".master.key",
+    ".secret.access.key",
+    ".remote.storage.keys",
 )
 
 

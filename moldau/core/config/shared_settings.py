@@ -17,19 +17,43 @@ from moldau.core.metadata.configs.config_view import SYNONYM_KEYS, display_value
 
 OF_ONE_MACHINE = (
     # Identity and roles
-    *("node.id", "moldau.cluster.id", "process.roles", "broker.rack", "moldau.rejoin.enable"),
-    *("controller.quorum.voters", "controller.quorum.bootstrap.servers", "controller.quorum.auto.join.enable"),
+    "node.id",
+    "moldau.cluster.id",
+    "process.roles",
+    "broker.rack",
+    "moldau.rejoin.enable",
+    "controller.quorum.voters",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.auto.join.enable",
     # Listeners
-    *("*listeners", "*.listener", "*.listener.name", "*.listener.names"),
-    *("listener.security.protocol.map", "security.inter.broker.protocol"),
+    "*listeners",
+    "*.listener",
+    "*.listener.name",
+    "*.listener.names",
+    "listener.security.protocol.map",
+    "security.inter.broker.protocol",
     # Paths, and the files there
-    *("*.dir", "*.dirs", "ssl.keystore.*", "ssl.truststore.*", "moldau.console.config", "moldau.auto.format.enable"),
+    "*.dir",
+    "*.dirs",
+    "ssl.keystore.*",
+    "ssl.truststore.*",
+    "moldau.console.config",
+    "moldau.auto.format.enable",
     # Memory, processors and the operating system
-    *("log.cleaner.dedupe.buffer.size", "log.cleaner.io.buffer.size", "log.cleaner.threads", "moldau.recoder.*"),
-    *("moldau.*.budget.bytes", "moldau.*.memory.bytes", "moldau.*.cache.bytes", "moldau.log.pending.bytes.max"),
-    *("moldau.connections.reserved.descriptors", "moldau.event.loop", "moldau.log.sync.*"),
+    "log.cleaner.dedupe.buffer.size",
+    "log.cleaner.io.buffer.size",
+    "log.cleaner.threads",
+    "moldau.recoder.*",
+    "moldau.*.budget.bytes",
+    "moldau.*.memory.bytes",
+    "moldau.*.cache.bytes",
+    "moldau.log.pending.bytes.max",
+    "moldau.connections.reserved.descriptors",
+    "moldau.event.loop",
+    "moldau.log.sync.*",
     # Output
-    *("moldau.log.format", "moldau.log.level"),
+    "moldau.log.format",
+    "moldau.log.level",
 )
 
 # Maps each value of a setting to the ids of the nodes that use it. The key None means that there is neither a value nor

@@ -20,8 +20,15 @@ CLIENT_AUTH = "ssl.client.auth"
 VERSIONS = ("TLSv1.2", "TLSv1.3")
 DYNAMIC_TLS_KEYS = frozenset(
     {
-        *("ssl.keystore.type", "ssl.keystore.location", "ssl.truststore.type", "ssl.truststore.location"),
-        *("ssl.truststore.certificates", "ssl.enabled.protocols", "ssl.protocol", "ssl.cipher.suites", CLIENT_AUTH),
+        "ssl.keystore.type",
+        "ssl.keystore.location",
+        "ssl.truststore.type",
+        "ssl.truststore.location",
+        "ssl.truststore.certificates",
+        "ssl.enabled.protocols",
+        "ssl.protocol",
+        "ssl.cipher.suites",
+        CLIENT_AUTH,
     }
 )
 

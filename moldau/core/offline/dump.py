@@ -14,8 +14,18 @@ from moldau.core.offline.record_decoders import as_text, decoder_for
 from moldau.core.offline.verify_repair import batch_row, batches_of, index_entries
 
 BATCH_COLUMNS = (
-    *("position", "base_offset", "last_offset", "count", "size", "codec", "timestamp", "leader_epoch"),
-    *("producer_id", "sequence", "control", "intact"),
+    "position",
+    "base_offset",
+    "last_offset",
+    "count",
+    "size",
+    "codec",
+    "timestamp",
+    "leader_epoch",
+    "producer_id",
+    "sequence",
+    "control",
+    "intact",
 )
 _BATCH_FILES = (".log", ".checkpoint", ".log.deleted", ".log.swap", ".log.cleaned", ".log.damaged")
 

@@ -13,8 +13,15 @@ THROTTLE = "moldau.balancer.throttle.bytes.per.second"
 
 INTERNAL_REPLICAS = 3
 _INTERNAL_TOPICS = (
-    *("_*", "*._*", "*connect-configs", "*connect-offsets", "*connect-status"),
-    *("*-changelog", "*-repartition", "*-program-manifest", "*-query-key"),
+    "_*",
+    "*._*",
+    "*connect-configs",
+    "*connect-offsets",
+    "*connect-status",
+    "*-changelog",
+    "*-repartition",
+    "*-program-manifest",
+    "*-query-key",
 )
 
 

@@ -52,8 +52,13 @@ HIDDEN_MIRROR = "(hidden)"  # the value of MIRROR that a tenant's users see
 
 # The prefixes of topic configs that are never copied, because they depend on a cluster's own brokers and bucket.
 _LOCAL_CONFIGS = (
-    *("min.insync.replicas", "unclean.leader.", "leader.replication.", "follower.replication."),
-    *("remote.", "local.retention.", "moldau.remote."),
+    "min.insync.replicas",
+    "unclean.leader.",
+    "leader.replication.",
+    "follower.replication.",
+    "remote.",
+    "local.retention.",
+    "moldau.remote.",
 )
 
 # The states of a mirror, in order. While it is stopping, it copies nothing, but its topics are still read-only.

@@ -412,7 +412,8 @@ class Raft:
         log.warning(
             "holding the first election without voters %s, which did not answer in %d ms. This starts a new, empty "
             "cluster. If the cluster existed before, stop this node: its disk is lost or not mounted",
-            *(missing, self.first_wait_ms),
+            missing,
+            self.first_wait_ms,
         )
         return False
 

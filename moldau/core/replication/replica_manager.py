@@ -172,7 +172,11 @@ class ReplicaManager:
         if partition.add_successor(follower, broker_epoch):
             log.warning(
                 "%s-%d ends at offset %d here, but at %d on broker %d, so that broker takes over as leader",
-                *(partition.topic, partition.index, partition.log.end_offset, offset, follower),
+                partition.topic,
+                partition.index,
+                partition.log.end_offset,
+                offset,
+                follower,
             )
             self.repairs.handovers.add((topic.id, partition.index))
         return True
@@ -560,7 +564,10 @@ class ReplicaManager:
         else:
             log.warning(
                 "%s-%d is copied from broker %d again; during the copy, its old files are kept in %s",
-                *(follower.topic, follower.index, follower.leader, home.damaged_copies[key]),
+                follower.topic,
+                follower.index,
+                follower.leader,
+                home.damaged_copies[key],
             )
             self._delete_log_of(key, follower.topic)
             self.directories.create_log(follower.topic, follower.index, key[0], follower.log.config, home.id)

@@ -275,7 +275,11 @@ class BrokerServer:
             log.warning(
                 "%s=%s has no effect: the cluster-wide value %s overrides it. To change that value, run: moldau "
                 "cluster alter --default --set %s=%s",
-                *(MIN_ISR_CONFIG, configured, minimum, MIN_ISR_CONFIG, configured),
+                MIN_ISR_CONFIG,
+                configured,
+                minimum,
+                MIN_ISR_CONFIG,
+                configured,
             )
 
     def _assemble(self, stored: MetadataImage | None) -> None:

@@ -212,7 +212,8 @@ def _warn_once(kind: type, declared: type) -> None:
     """Warn, once per pair of classes, that an object is decoded as a different class."""
     logger.warning(
         "A %s is read back as %s, with all its fields. To keep its class, declare a union of tagged classes",
-        *(kind.__name__, declared.__name__),
+        kind.__name__,
+        declared.__name__,
     )
 
 

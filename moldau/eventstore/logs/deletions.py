@@ -108,10 +108,12 @@ class ListScanner:
         while scanned < end and (fetched := await topic.fetch(partition, scanned)).next_offset > scanned:
             for batch in fetched.batches:
                 if batch.codec or key in bytes(batch.data()):
-                    streams |= _by_stream([
-                        StoredEvent(stream, version, partition, at, time_ms, type, id, data)
-                        for at, time_ms, stream, version, type, id, data, _, _ in read_events(batch, {key})
-                    ])  # fmt: skip
+                    streams |= _by_stream(
+                        [
+                            StoredEvent(stream, version, partition, at, time_ms, type, id, data)
+                            for at, time_ms, stream, version, type, id, data, _, _ in read_events(batch, {key})
+                        ]
+                    )
             scanned = fetched.next_offset
         self._known = interruptions, first, Deletions(streams, scanned)
         return Deletions({name: entry for name, entry in streams.items() if entry.offset >= offset}, scanned)

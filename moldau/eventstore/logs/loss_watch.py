@@ -85,7 +85,9 @@ class LossWatch:
             self._newest[partition] = -1, 0
             logger.warning(
                 "%s-%d no longer has the record that was at offset %d, so cached states are loaded again",
-                *(self._topic.name, partition, offset),
+                self._topic.name,
+                partition,
+                offset,
             )
         self._verified[partition] = interruptions
 

@@ -107,8 +107,17 @@ class ParkedRows:
             queues.setdefault((row.topic_id, row.stream), []).append(row)
         return [
             ParkedEvent(
-                *(row.topic, row.stream, row.stream_version, row.event_partition, row.event_offset, row.type),
-                *(row.error, row.attempts, row.time_ms, row.requested, len(held)),
+                row.topic,
+                row.stream,
+                row.stream_version,
+                row.event_partition,
+                row.event_offset,
+                row.type,
+                row.error,
+                row.attempts,
+                row.time_ms,
+                row.requested,
+                len(held),
             )
             for row, *held in queues.values()
         ]

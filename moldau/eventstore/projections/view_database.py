@@ -444,7 +444,8 @@ class ViewDatabase:
             log.warning(
                 "view %s has replaced the existing table %s. The new table has only the columns, indexes, "
                 "constraints and grants that its Table declares",
-                *(self._name, name),
+                self._name,
+                name,
             )
 
     def _record_tables(self) -> None:

@@ -194,5 +194,8 @@ class SnapshotKeeper:
             why = error if isinstance(error, MoldauError) else type(error).__name__
             logger.warning(
                 "A snapshot %r of %s could not be %s, so loads read more events: %s",
-                *(settings.name, self._parts.topic, action, why),
+                settings.name,
+                self._parts.topic,
+                action,
+                why,
             )

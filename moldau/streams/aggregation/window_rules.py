@@ -139,7 +139,9 @@ class WindowRules:
         self._warnings.warn(
             "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. To "
             "correct windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
-            *(self._name, records, first_window),
+            self._name,
+            records,
+            first_window,
             now_ms=now_ms,
         )
 

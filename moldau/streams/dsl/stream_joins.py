@@ -354,7 +354,8 @@ def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> No
             logger.warning(
                 "join %s cannot pair a session of %s with records from during that session. A session's timestamp is "
                 "the time of its last record plus the gap: use session(gap, timestamp='last_record')",
-                *(node.name, steps[side].label),
+                node.name,
+                steps[side].label,
             )
 
 

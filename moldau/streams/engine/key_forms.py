@@ -84,7 +84,12 @@ class KeyForms:
                         "%s: equal keys may not match, because %s spells them like %r and the other side like %r. If "
                         "you join on a field, convert its value in on=. If you join on the record key, read %s with "
                         "key_type=%s (use a tuple of types for a key with several parts)",
-                        *(self._join, side, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], side, kind),
+                        self._join,
+                        side,
+                        key[:_SHOWN_BYTES],
+                        other[None][:_SHOWN_BYTES],
+                        side,
+                        kind,
                     )
                     return
 

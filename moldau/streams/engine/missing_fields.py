@@ -55,7 +55,9 @@ class _FieldSearch:
     def warn(self) -> None:
         logger.warning(
             "the aggregation %s reads the field %r as null, because none of %d records had that field. %s",
-            *(self.aggregation, self.name, self.records),
+            self.aggregation,
+            self.name,
+            self.records,
             f"Did you mean {self.correction!r}?"
             if self.correction
             else "Check its name, unless the field is rare or new",

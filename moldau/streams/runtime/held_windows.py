@@ -41,7 +41,8 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
             logger.warning(
                 "%s-%d is %d minutes behind another partition in event time, so later results are held back. To get "
                 "them, run without --once, or write a newer record to the partition that is behind",
-                *(*place, minutes),
+                *place,
+                minutes,
             )
 
 

@@ -46,7 +46,10 @@ def _warn_of_added_partitions(topic: str, actual: int, wanted: int) -> None:
             "%s has %d partitions instead of %d. If partitions were added, a reader may get a correction before the "
             "row that it corrects: write the view to a new topic. If none were added, give the view the option "
             "partitions = %d",
-            *(topic, actual, wanted, actual),
+            topic,
+            actual,
+            wanted,
+            actual,
         )
 
 

@@ -306,7 +306,8 @@ class WorkerSession:
             if place[0] in self._external_topics and place in drained and positions[place] < end:
                 logger.warning(
                     "%s-%d has an open transaction, so its records from offset %d on are left for the next run",
-                    *(*place, positions[place]),
+                    *place,
+                    positions[place],
                 )
 
     def _has_finished(self, idle_s: float) -> bool:

@@ -239,7 +239,8 @@ class StreamWorker(WorkerContext):
                 "%s drops late records (%d so far), because their windows had closed or a join had stopped waiting for "
                 "them. Raise grace=, or group by the time instead of using a window. If the input comes from another "
                 "program, compute the windows in that program. This is logged only once",
-                *(self.plan.app, count),
+                self.plan.app,
+                count,
             )
 
     def _store_idle_digest(self) -> None:

@@ -185,7 +185,8 @@ class ExactTypes:
             self._warnings.warn(
                 "processor %s: its state uses %s. That type cannot be restored, so it is read back as plain data. "
                 "Declare the type in state=, or use a built-in type or a record class defined at module level",
-                *(self._owner, name),
+                self._owner,
+                name,
                 key=name,
             )
         return None

@@ -101,8 +101,13 @@ def test_each_mistake_is_reported_with_its_key(tmp_path):
         """
     checks = {name: prepare(spec)[0] for name, spec in specs(text).items()}
     assert [problem.partition(":")[0] for check in checks.values() for problem in check.problems] == [
-        *("broker.num.partitons", "registry.max-json-depth", "connectors.files.parser", "streams.broken.app"),
-        *("streams.settings.comit.interval.ms", "console.idel", "services.load.command"),
+        "broker.num.partitons",
+        "registry.max-json-depth",
+        "connectors.files.parser",
+        "streams.broken.app",
+        "streams.settings.comit.interval.ms",
+        "console.idel",
+        "services.load.command",
     ]
     assert "broken.py, line 2: ZeroDivisionError" in checks["streams.broken"].problems[0]
     assert str(tmp_path / "broken.py") in checks["streams.broken"].files

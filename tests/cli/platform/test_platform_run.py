@@ -86,10 +86,20 @@ def test_once_runs_all_stages_in_the_order_of_the_flow(platform):
     platform.script("streams.relay", FINISHED, inputs=["found"], outputs=["errors"])
     assert run(["up", "--once"]) == Exit.OK
     assert platform.journal == [
-        *("start broker", "apply errors logs", "start services.load", "start connect files"),
-        *("wait for logs", "start streams.errors", "wait for found", "start streams.relay"),
-        *("wait for errors", "start connect database", "start subscriptions.mail", "start projections.view"),
-        *("start services.report", "stop broker"),
+        "start broker",
+        "apply errors logs",
+        "start services.load",
+        "start connect files",
+        "wait for logs",
+        "start streams.errors",
+        "wait for found",
+        "start streams.relay",
+        "wait for errors",
+        "start connect database",
+        "start subscriptions.mail",
+        "start projections.view",
+        "start services.report",
+        "stop broker",
     ]
     assert platform.output.endswith("\nfinished\n")
 

@@ -76,8 +76,16 @@ def describe_unknown_keys(ask: Ask) -> None:
 def describe_what_is_not_there(ask: Ask) -> None:
     """Names that are unknown or impossible are refused, each kind in its own words."""
     for kind, name in (
-        *((TOPIC, ask.name("nope")), (TOPIC, ""), (TOPIC, "a b"), (BROKER, "9"), (BROKER, "x")),
-        *((LOGGER, ""), (LOGGER, "9"), (LOGGER, "x"), (METRICS, ""), (GROUP, "")),
+        (TOPIC, ask.name("nope")),
+        (TOPIC, ""),
+        (TOPIC, "a b"),
+        (BROKER, "9"),
+        (BROKER, "x"),
+        (LOGGER, ""),
+        (LOGGER, "9"),
+        (LOGGER, "x"),
+        (METRICS, ""),
+        (GROUP, ""),
     ):
         describe(ask, kind, name)
 

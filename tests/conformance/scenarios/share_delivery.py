@@ -67,8 +67,14 @@ def share_acknowledge_malformed(ask: Ask) -> None:
     _, member = filled(ask, 6)
     member.fetch()
     for batches in (
-        *([(2, 1, ACCEPT)], [(-2, 1, ACCEPT)], [(3, 4, ACCEPT), (0, 1, ACCEPT)]),
-        *([(0, 1)], [(0, 2, ACCEPT, ACCEPT)], [(0, 0, 5)], [(0, 0, -1)], [(0, 1, ACCEPT), (1, 2, ACCEPT)]),
+        [(2, 1, ACCEPT)],
+        [(-2, 1, ACCEPT)],
+        [(3, 4, ACCEPT), (0, 1, ACCEPT)],
+        [(0, 1)],
+        [(0, 2, ACCEPT, ACCEPT)],
+        [(0, 0, 5)],
+        [(0, 0, -1)],
+        [(0, 1, ACCEPT), (1, 2, ACCEPT)],
     ):
         member.acknowledge(*batches)
         member.poll(500, *batches)

@@ -64,8 +64,19 @@ class Row(msgspec.Struct):
 
 
 ROW = Row(
-    *(DAY, MOMENT, MOMENT, time(1), timedelta(seconds=1), Decimal("1.5"), Decimal("0.127"), [DAY, None], b"\xff\0"),
-    *({"a": 1}, None, float("inf"), MOMENT.replace(microsecond=0)),
+    DAY,
+    MOMENT,
+    MOMENT,
+    time(1),
+    timedelta(seconds=1),
+    Decimal("1.5"),
+    Decimal("0.127"),
+    [DAY, None],
+    b"\xff\0",
+    {"a": 1},
+    None,
+    float("inf"),
+    MOMENT.replace(microsecond=0),
 )
 
 

@@ -225,11 +225,17 @@ ENCODINGS = {
         HttpSource, "http", FORWARD[2], FLUENT_EVENTS + NO_ENTRIES, posting("application/msgpack", b"".join)
     ),
     "otlp-json": Encoding(
-        *(OtlpSource, "http", b'{"body":{"stringValue":"%b"}}'.__mod__, OTLP_JSON_EVENTS),
+        OtlpSource,
+        "http",
+        b'{"body":{"stringValue":"%b"}}'.__mod__,
+        OTLP_JSON_EVENTS,
         posting("application/json", lambda each: OTLP_JSON % (b"{}", b",".join(each))),
     ),
     "otlp-protobuf": Encoding(
-        *(OtlpSource, "http", lambda text: field(5, field(1, text)), PROTOBUF_EVENTS),
+        OtlpSource,
+        "http",
+        lambda text: field(5, field(1, text)),
+        PROTOBUF_EVENTS,
         posting(
             "application/x-protobuf",
             lambda records: field(1, field(2, b"".join(field(2, each) for each in records))),
@@ -241,7 +247,8 @@ ENCODINGS = {
         *FORWARD, FLUENT_EVENTS + NO_ENTRIES, forwarding(lambda each: encode(["app", list(map(Raw, each)), CHUNK]))
     ),
     "packed": Encoding(
-        *(*FORWARD, FLUENT_EVENTS + NO_ENTRIES),
+        *FORWARD,
+        FLUENT_EVENTS + NO_ENTRIES,
         forwarding(lambda each: encode(["app", gzip.compress(b"".join(each)), CHUNK | {"compressed": "gzip"}])),
     ),
     "syslog-lines": Encoding(SyslogSource, "tcp", bytes, SYSLOG_EVENTS, over_tcp(b"%b\n".__mod__)),

@@ -31,13 +31,17 @@ AUTO = {"parser": "auto"}
         ("24-Nov-2026 14:49:01.250 SEVERE [main] a.B.c slow", 250, "error", {"thread": "main", "logger": "a.B.c"}),
         (
             "api.log.2 2026-11-24 14:49:01.250 41 ERROR cinder.api [req-1a-2b u p - - -] slow",
-            *(250, "error", {"source": "api.log.2", "pid": 41, "logger": "cinder.api", "request_id": "req-1a-2b"}),
+            250,
+            "error",
+            {"source": "api.log.2", "pid": 41, "logger": "cinder.api", "request_id": "req-1a-2b"},
         ),
         ("20261124-14:49:1:25|Pulse|400|slow", 25, "plain", {"logger": "Pulse", "pid": 400}),
         ("[11.24 14:49:01] mail.exe *64 - slow", 0, "plain", {"app": "mail.exe"}),
         (
             "KERNX 1795531741 2026.11.24 R01-M0 2026-11-24-06.49.01.000001 R01-M0 RAS APP FATAL slow",
-            *(0, "critical", {"alert": "KERNX", "host": "R01-M0", "logger": "APP"}),
+            0,
+            "critical",
+            {"alert": "KERNX", "host": "R01-M0", "logger": "APP"},
         ),
         (
             "- 1795531741 2026.11.24 n7 Nov 24 06:49:01 n7/n7 cron[3]: slow",

@@ -133,8 +133,11 @@ def test_buckets_provide_the_operations_that_commits_rely_on(kind: str, request:
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        *(("s3.ssea.name", "AES256"), ("s3.sse.kms.key.id", KMS_KEY), ("s3.object.tagging", "true")),
-        *(("s3.acl.canned", "private"), ("s3.conditional.writes", "false")),
+        ("s3.ssea.name", "AES256"),
+        ("s3.sse.kms.key.id", KMS_KEY),
+        ("s3.object.tagging", "true"),
+        ("s3.acl.canned", "private"),
+        ("s3.conditional.writes", "false"),
     ],
 )
 def test_storage_options_work_on_a_real_server(server: S3Server, name: str, value: str) -> None:

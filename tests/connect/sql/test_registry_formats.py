@@ -114,17 +114,22 @@ def _json(**more: Any) -> str:
 # Two versions of the schema, the value of the first, and the day that the second adds.
 ORDERS = {
     "AVRO": (
-        *(_avro(), _avro({"name": "day", "type": ["null", {"type": "int", "logicalType": "date"}], "default": None})),
-        *({"price": Decimal("19.99"), "at": AT, "code": UUID(CODE)}, AT.date()),
+        _avro(),
+        _avro({"name": "day", "type": ["null", {"type": "int", "logicalType": "date"}], "default": None}),
+        {"price": Decimal("19.99"), "at": AT, "code": UUID(CODE)},
+        AT.date(),
     ),
     "PROTOBUF": (
-        *(_protobuf(), _protobuf("google.type.Date day = 4;")),
+        _protobuf(),
+        _protobuf("google.type.Date day = 4;"),
         {"price": {"value": (1999).to_bytes(2), "scale": 2}, "at": AT, "code": CODE},
         {"year": 2026, "month": 3, "day": 1},
     ),
     "JSON": (
-        *(_json(), _json(day={"type": "string", "format": "date"})),
-        *({"price": 19.99, "at": AT.isoformat(), "code": CODE}, "2026-03-01"),
+        _json(),
+        _json(day={"type": "string", "format": "date"}),
+        {"price": 19.99, "at": AT.isoformat(), "code": CODE},
+        "2026-03-01",
     ),
 }
 

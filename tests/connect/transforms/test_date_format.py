@@ -12,8 +12,13 @@ TUESDAY = 1_767_052_800_000  # 2025-12-30, in the first week of 2026
 @pytest.mark.parametrize(
     ("pattern", "expected"),
     [
-        *(("YYYY.MM.dd", "2025.12.30"), ("YYMM", "2512"), ("YYYY", "2025"), ("YYYY.DDD 'w'", "2025.364 w")),
-        *(("YYYY.ww", "2026.01"), ("yyyy.ww", "2026.01"), ("yyyy.MM/YYYY.ww", "2025.12/2026.01")),
+        ("YYYY.MM.dd", "2025.12.30"),
+        ("YYMM", "2512"),
+        ("YYYY", "2025"),
+        ("YYYY.DDD 'w'", "2025.364 w"),
+        ("YYYY.ww", "2026.01"),
+        ("yyyy.ww", "2026.01"),
+        ("yyyy.MM/YYYY.ww", "2025.12/2026.01"),
     ],
 )
 def test_the_year_is_that_of_the_week_only_beside_a_week(pattern: str, expected: str) -> None:

@@ -174,9 +174,14 @@ def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytes
         for method, path in (
             *(("POST", each) for each in ("/connectors", f"{one}/restart", f"{one}/repair", f"{one}/tasks/0/restart")),
             *(("PUT", f"{one}/{each}") for each in ("config", "pause", "resume", "stop", "topics/reset")),
-            *(("PATCH", f"{one}/config"), ("PATCH", f"{one}/offsets"), ("POST", f"{one}/config/compare")),
-            *(("DELETE", one), ("DELETE", f"{one}/offsets"), ("GET", f"{one}/offsets")),
-            *(("PUT", "/admin/loggers/root"), ("GET", "/connector-plugins/this:Zen/config")),
+            ("PATCH", f"{one}/config"),
+            ("PATCH", f"{one}/offsets"),
+            ("POST", f"{one}/config/compare"),
+            ("DELETE", one),
+            ("DELETE", f"{one}/offsets"),
+            ("GET", f"{one}/offsets"),
+            ("PUT", "/admin/loggers/root"),
+            ("GET", "/connector-plugins/this:Zen/config"),
             ("PUT", "/connector-plugins/JdbcSink/config/validate"),
         ):
             status, said = ask(port, "team", path, method)

@@ -279,8 +279,14 @@ def test_every_topic_setting_is_described_alike(wire: Wire, topic: Topic) -> Non
 
 # Where our default is another than Kafka's (docs/internals/deviations.md), or a test's broker is told something.
 OTHER_DEFAULTS = {
-    *("listeners", "listener.security.protocol.map", "max.connections", "metadata.log.segment.bytes"),
-    *("socket.listen.backlog.size", "node.id", "process.roles", "group.share.max.partition.max.record.locks"),
+    "listeners",
+    "listener.security.protocol.map",
+    "max.connections",
+    "metadata.log.segment.bytes",
+    "socket.listen.backlog.size",
+    "node.id",
+    "process.roles",
+    "group.share.max.partition.max.record.locks",
 }
 NOT_IN_KAFKA = ("moldau.", "errors.deadletterqueue.")
 OTHER_TYPES = {"listener.security.protocol.map"}

@@ -78,7 +78,12 @@ def by_java(bootstrap: str, topic: str, moment: int) -> int | None:
     requirements.need_peer()
     answer = peer.run_tool(
         "org.apache.kafka.tools.GetOffsetShell",
-        *("--bootstrap-server", bootstrap, "--topic", topic, "--time", str(moment)),
+        "--bootstrap-server",
+        bootstrap,
+        "--topic",
+        topic,
+        "--time",
+        str(moment),
     ).strip()
     return int(answer.rpartition(":")[2]) if answer.rpartition(":")[2] else None
 

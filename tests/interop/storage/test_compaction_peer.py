@@ -161,8 +161,15 @@ def copied(kafka: peer.ApacheKafka, topic: str, target: Path) -> tuple[CleaningR
 def picture(batch: RecordBatch) -> tuple[Any, ...]:
     """A batch without what depends on the moment of cleaning: checksum, base timestamp (the delete horizon)."""
     return (
-        *(batch.base_offset, batch.last_offset, batch.epoch, batch.attributes, batch.max_timestamp),
-        *(batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.count),
+        batch.base_offset,
+        batch.last_offset,
+        batch.epoch,
+        batch.attributes,
+        batch.max_timestamp,
+        batch.producer_id,
+        batch.producer_epoch,
+        batch.base_sequence,
+        batch.count,
         list(batch.records()),
     )
 

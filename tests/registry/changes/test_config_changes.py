@@ -74,7 +74,10 @@ def test_a_recursive_delete_removes_the_modes_of_a_contexts_subjects(topic: Memo
         config_changes.delete_mode(topic.state, ":.lab:")
     assert done(topic, config_changes.delete_mode(topic.state, ":.lab:", recursive=True)) == {"mode": None}
     assert [topic.state.mode(name) for name in (":.lab:a", ":.lab:b", ":.other:a", "a")] == [
-        *("READWRITE", "READWRITE", "READONLY", "READONLY")
+        "READWRITE",
+        "READWRITE",
+        "READONLY",
+        "READONLY",
     ]
 
 

@@ -88,8 +88,17 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
 @pytest.mark.parametrize(
     "authorization",
     [
-        *(None, "", "Basic", "Basic !", "Basic YQ==", "Digest x", "Bearer"),
-        *(basic("bob", "wrong"), basic("nobody", "x"), basic("a\0b", "x"), basic("bob", "")),
+        None,
+        "",
+        "Basic",
+        "Basic !",
+        "Basic YQ==",
+        "Digest x",
+        "Bearer",
+        basic("bob", "wrong"),
+        basic("nobody", "x"),
+        basic("a\0b", "x"),
+        basic("bob", ""),
     ],
 )
 def test_invalid_credentials_get_401(guarded: Connection, authorization: str | None) -> None:

@@ -11,7 +11,8 @@ def test_a_serializer_registers_looks_up_and_fetches_its_schema(api: Api) -> Non
     assert api.ask("POST", "/subjects/orders-value/versions?normalize=False", {"schema": '"int"'}) == (200, {"id": 1})
     assert api.answer.headers["Content-Type"] == V1
     assert api.ask("POST", "/subjects/orders-value?normalize=False&deleted=False", {"schema": '"int"'}) == (
-        *(200, {"subject": "orders-value", "version": 1, "id": 1, "schema": '"int"'}),
+        200,
+        {"subject": "orders-value", "version": 1, "id": 1, "schema": '"int"'},
     )
     assert api.get("/schemas/ids/1?subject=orders-value") == {"schema": '"int"'}
     assert api.get("/schemas/ids/1?fetchMaxId=true") == {"schema": '"int"', "maxId": 1}

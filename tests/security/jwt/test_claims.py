@@ -40,7 +40,12 @@ def test_clocks_may_differ_a_little() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *("", "..", "a.b", "a.b.c.d", "e30.e30.", "x" * (TOKEN_CHARACTERS_MAX + 1)),
+        "",
+        "..",
+        "a.b",
+        "a.b.c.d",
+        "e30.e30.",
+        "x" * (TOKEN_CHARACTERS_MAX + 1),
         f"{encoded(b'[]')}.{encoded(b'{}')}.AA",
         f"{encoded(b'{' + b'x' * 9)}.{encoded(b'{}')}.AA",
         f"{encoded(b'[' * 9000)}.{encoded(b'{}')}.AA",

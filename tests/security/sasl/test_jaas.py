@@ -52,8 +52,15 @@ def test_an_entry_may_span_several_lines() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *("", ";", PLAIN, f"{PLAIN} required", f"{PLAIN} required user_a=hidden", f"{PLAIN} user_a=hidden;"),
-        *(f'{PLAIN} required user_a="hidden;', f"{PLAIN} required user_a hidden;", f"{PLAIN} perhaps user_a=hidden;"),
+        "",
+        ";",
+        PLAIN,
+        f"{PLAIN} required",
+        f"{PLAIN} required user_a=hidden",
+        f"{PLAIN} user_a=hidden;",
+        f'{PLAIN} required user_a="hidden;',
+        f"{PLAIN} required user_a hidden;",
+        f"{PLAIN} perhaps user_a=hidden;",
         f"{PLAIN} required user_a=hidden; {PLAIN} required ;",
         "org.apache.kafka.common.security.scram.ScramLoginModule required user_a=hidden;",
     ],

@@ -58,10 +58,19 @@ def test_a_refusal_takes_one_more_round(last: bytes) -> None:
 @pytest.mark.parametrize(
     "message",
     [
-        *(b"", b"\x01", b"n,,", b"n,,\x01\x01", b"n,,\x01auth=Bearer a.b.c\x01", b"y,,\x01auth=Bearer a.b.c\x01\x01"),
-        *(b"n,,\x01auth=Basic a.b.c\x01\x01", b"n,,\x01auth=Bearer \x01\x01", b"n,,\x01auth=Bearer a b\x01\x01"),
-        *(b"n,,\x01auth=Bearer a.b.c\x01auth=Bearer a.b.c\x01\x01", b"n,,\x01a1=x\x01auth=Bearer a.b.c\x01\x01"),
-        *(b"n,a=x=y,\x01auth=Bearer a.b.c\x01\x01", b"n,,\x01auth=Bearer \xff\x01\x01"),
+        b"",
+        b"\x01",
+        b"n,,",
+        b"n,,\x01\x01",
+        b"n,,\x01auth=Bearer a.b.c\x01",
+        b"y,,\x01auth=Bearer a.b.c\x01\x01",
+        b"n,,\x01auth=Basic a.b.c\x01\x01",
+        b"n,,\x01auth=Bearer \x01\x01",
+        b"n,,\x01auth=Bearer a b\x01\x01",
+        b"n,,\x01auth=Bearer a.b.c\x01auth=Bearer a.b.c\x01\x01",
+        b"n,,\x01a1=x\x01auth=Bearer a.b.c\x01\x01",
+        b"n,a=x=y,\x01auth=Bearer a.b.c\x01\x01",
+        b"n,,\x01auth=Bearer \xff\x01\x01",
         b"n,,\x01auth=Bearer a.b.c\x01x=1\x01x=2\x01\x01",
     ],
 )

@@ -96,8 +96,17 @@ def test_an_unknown_user_fails_like_a_wrong_password() -> None:
 @pytest.mark.parametrize(
     "first",
     [
-        *(b"", b"n,,", b"n,,n=,r=x", b"p=tls-unique,,n=user,r=x", b"n,,n=us=er,r=x", b"n,,r=x,n=user", b"\xff"),
-        *(b"n,,m=x,n=user,r=y", b"n,,n=user,r=y,m=x", b"n,a=other,n=user,r=x", b"n,,n=user,r="),
+        b"",
+        b"n,,",
+        b"n,,n=,r=x",
+        b"p=tls-unique,,n=user,r=x",
+        b"n,,n=us=er,r=x",
+        b"n,,r=x,n=user",
+        b"\xff",
+        b"n,,m=x,n=user,r=y",
+        b"n,,n=user,r=y,m=x",
+        b"n,a=other,n=user,r=x",
+        b"n,,n=user,r=",
     ],
 )
 def test_a_malformed_first_message_fails_the_login(first: bytes) -> None:

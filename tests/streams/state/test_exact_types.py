@@ -42,10 +42,27 @@ class Level(IntEnum):
 
 PRAGUE = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Prague"))
 VALUES = [
-    *((1, ("a", [2])), {1}, frozenset({(1, 2)}), {1: (2,), "1": {3}}, {(1, 2): 3}, {date(2026, 1, 2): 1}),
-    *(PRAGUE, PRAGUE.replace(tzinfo=None), time(1, tzinfo=timezone(timedelta(hours=2))), timedelta(-1, 2, 3)),
-    *(Decimal("1.50"), UUID(int=1), bytearray(b"a"), float("nan"), Level.LOW),
-    *(Counter("aab"), OrderedDict(a=1), defaultdict(list, a=[(1,)]), Seen((1,)), Box({2}), Model(items=(3,))),
+    (1, ("a", [2])),
+    {1},
+    frozenset({(1, 2)}),
+    {1: (2,), "1": {3}},
+    {(1, 2): 3},
+    {date(2026, 1, 2): 1},
+    PRAGUE,
+    PRAGUE.replace(tzinfo=None),
+    time(1, tzinfo=timezone(timedelta(hours=2))),
+    timedelta(-1, 2, 3),
+    Decimal("1.50"),
+    UUID(int=1),
+    bytearray(b"a"),
+    float("nan"),
+    Level.LOW,
+    Counter("aab"),
+    OrderedDict(a=1),
+    defaultdict(list, a=[(1,)]),
+    Seen((1,)),
+    Box({2}),
+    Model(items=(3,)),
     Pair((1,), 2),
 ]
 

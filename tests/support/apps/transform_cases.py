@@ -23,22 +23,66 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NAMES = ("a", "b", "c", "d.e", "ü")
 _TOPICS = ("orders", "shop.public.orders", "shop.shard_12.users", "a-b", "A1")
 _TEXTS = (
-    *("", "x", "true", "TRUE", "0", "-7", "+12", "300", "70000", "9223372036854775808", " 5", "1.5", "1e3", " 2.5f "),
-    *("NaN", "-Infinity", "1_0", "inf", 'é"\\', ".5", "5.", "1e60", "٣"),
+    "",
+    "x",
+    "true",
+    "TRUE",
+    "0",
+    "-7",
+    "+12",
+    "300",
+    "70000",
+    "9223372036854775808",
+    " 5",
+    "1.5",
+    "1e3",
+    " 2.5f ",
+    "NaN",
+    "-Infinity",
+    "1_0",
+    "inf",
+    'é"\\',
+    ".5",
+    "5.",
+    "1e60",
+    "٣",
 )
 _FLOATS = (0.0, 0.1, -0.5, 1.5, 300.75, -70000.5, 1.0e7, 1.25e-4, 3.0e10, -1.0e30)
 _SCALARS = ("int8", "int16", "int32", "int64", "float", "double", "boolean", "string", "string", "bytes", "decimal")
 _TIMES = ("date", "time", "timestamp")
 _CASTS = ("int8", "int16", "int32", "INT64", "float32", "float64", "boolean", "string", "string")
 _PATTERNS = (
-    *("yyyy-MM-dd", "yyyyMMdd", "yyyyMMddHHmmssSSS", "yyyy-MM-dd'T'HH:mm:ss.SSSXXX", "yyyy-MM-dd HH:mm:ss.SSSSSS"),
-    *("dd/MMM/yyyy:HH:mm:ss Z", "EEE, d MMMM yy h:mm a z", "YYYY-ww-MM", "YYYY-'W'ww-u", "yyyy.DDD kk", "HH:mm"),
-    *("G y M d K a X", "EEEE LLL d ''yy 'o''clock' {H} XX", "yyyy-MM-dd zzzz", "yyyy-qq", "yyyy-'MM", "yyMMdd"),
+    "yyyy-MM-dd",
+    "yyyyMMdd",
+    "yyyyMMddHHmmssSSS",
+    "yyyy-MM-dd'T'HH:mm:ss.SSSXXX",
+    "yyyy-MM-dd HH:mm:ss.SSSSSS",
+    "dd/MMM/yyyy:HH:mm:ss Z",
+    "EEE, d MMMM yy h:mm a z",
+    "YYYY-ww-MM",
+    "YYYY-'W'ww-u",
+    "yyyy.DDD kk",
+    "HH:mm",
+    "G y M d K a X",
+    "EEEE LLL d ''yy 'o''clock' {H} XX",
+    "yyyy-MM-dd zzzz",
+    "yyyy-qq",
+    "yyyy-'MM",
+    "yyMMdd",
 )
 _REWRITES = (
-    *(("(.*)", "x-$1"), (r"shop\.([^.]+)\.(.*)", "$2_$1"), (r"(?<db>\w+)\.(?<rest>.+)", "${rest}.${db}$0")),
-    *((".*", r"a\$b\\c"), ("(.*?)", "<$1>"), ("(a)(x)?-(b)", "$12$2$3"), (r"\Qshop.\E(\p{Lower}+).*", "$1")),
-    *(("(?i)a\\d", "$0$0"), ("o|orders", "O"), ("([\\p{Alpha}.]++)\\z", "$1-"), ("(", "x"), (r"(.*)_\d+(.*)", "$1$2")),
+    ("(.*)", "x-$1"),
+    (r"shop\.([^.]+)\.(.*)", "$2_$1"),
+    (r"(?<db>\w+)\.(?<rest>.+)", "${rest}.${db}$0"),
+    (".*", r"a\$b\\c"),
+    ("(.*?)", "<$1>"),
+    ("(a)(x)?-(b)", "$12$2$3"),
+    (r"\Qshop.\E(\p{Lower}+).*", "$1"),
+    ("(?i)a\\d", "$0$0"),
+    ("o|orders", "O"),
+    ("([\\p{Alpha}.]++)\\z", "$1-"),
+    ("(", "x"),
+    (r"(.*)_\d+(.*)", "$1$2"),
 )
 
 

@@ -32,8 +32,14 @@ class MoldauBroker(BrokerProcess):
         open_ones = {key: value for key, value in self.configs.items() if not is_secret(key)}
         overrides = [part for key, value in open_ones.items() for part in ("-X", f"{key}={value}")]
         return [
-            *(sys.executable, "-m", "moldau", "serve"),
-            *("--data-dir", str(self.data_dir), "--listener", f"{self.host}:{self.port}"),
+            sys.executable,
+            "-m",
+            "moldau",
+            "serve",
+            "--data-dir",
+            str(self.data_dir),
+            "--listener",
+            f"{self.host}:{self.port}",
             *(part for each in self.more_listeners for part in ("--listener", each)),
             *overrides,
         ]

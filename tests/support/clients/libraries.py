@@ -193,16 +193,32 @@ class Java(Client):
         assert list(values) == monotonic(len(values))
         peer.run_tool(
             "org.apache.kafka.tools.ProducerPerformance",
-            *("--bootstrap-server", self.bootstrap, "--topic", topic, "--num-records", str(len(values))),
-            *("--throughput", "-1", "--payload-monotonic"),
-            *("--command-property", f"compression.type={codec}", "linger.ms=20"),
+            "--bootstrap-server",
+            self.bootstrap,
+            "--topic",
+            topic,
+            "--num-records",
+            str(len(values)),
+            "--throughput",
+            "-1",
+            "--payload-monotonic",
+            "--command-property",
+            f"compression.type={codec}",
+            "linger.ms=20",
         )
 
     def consume(self, topic: str, count: int) -> list[bytes]:
         out = peer.run_tool(
             "org.apache.kafka.tools.consumer.ConsoleConsumer",
-            *("--bootstrap-server", self.bootstrap, "--topic", topic, "--from-beginning"),
-            *("--max-messages", str(count), "--timeout-ms", str(int(PATIENCE_S * 1000))),
+            "--bootstrap-server",
+            self.bootstrap,
+            "--topic",
+            topic,
+            "--from-beginning",
+            "--max-messages",
+            str(count),
+            "--timeout-ms",
+            str(int(PATIENCE_S * 1000)),
         )
         return [line.encode() for line in out.splitlines()]
 

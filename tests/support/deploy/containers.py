@@ -218,8 +218,16 @@ class Container:
         rights = [f"--reuid={user}", f"--regid={group}", groups, "--no-new-privs", "--bounding-set=-all"]
         variables = {"HOME": "/", "HOSTNAME": self.name, **image.environment, **self.spec.environment, **environment}
         return [
-            *("chroot", str(self._root), "/usr/bin/setpriv", *rights, "--pdeathsig=keep"),
-            *("/usr/bin/env", "-i", "-C", image.directory, *(f"{key}={value}" for key, value in variables.items())),
+            "chroot",
+            str(self._root),
+            "/usr/bin/setpriv",
+            *rights,
+            "--pdeathsig=keep",
+            "/usr/bin/env",
+            "-i",
+            "-C",
+            image.directory,
+            *(f"{key}={value}" for key, value in variables.items()),
             *arguments,
         ]
 

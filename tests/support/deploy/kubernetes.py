@@ -110,16 +110,27 @@ class ControlPlane:
         self._kubeconfig.touch(0o600)
         self._kubeconfig.write_text(json.dumps(kubeconfig))
         self.start(
-            *("etcd", f"--data-dir={directory}/etcd", f"--listen-peer-urls=http://127.0.0.1:{free_port()}"),
-            *(f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}"),
+            "etcd",
+            f"--data-dir={directory}/etcd",
+            f"--listen-peer-urls=http://127.0.0.1:{free_port()}",
+            f"--listen-client-urls={etcd}",
+            f"--advertise-client-urls={etcd}",
         )
         server = self.start(
-            *("kube-apiserver", f"--etcd-servers={etcd}", f"--secure-port={self._port}", "--bind-address=127.0.0.1"),
-            *("--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"),
-            *(f"--tls-cert-file={directory}/server.crt", f"--tls-private-key-file={directory}/server.key"),
-            *(f"--token-auth-file={directory}/tokens", "--authorization-mode=RBAC"),
-            *("--service-account-issuer=https://localhost", f"--service-account-key-file={directory}/server.crt"),
-            *(f"--service-account-signing-key-file={directory}/server.key", "--service-cluster-ip-range=10.96.0.0/24"),
+            "kube-apiserver",
+            f"--etcd-servers={etcd}",
+            f"--secure-port={self._port}",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            f"--tls-cert-file={directory}/server.crt",
+            f"--tls-private-key-file={directory}/server.key",
+            f"--token-auth-file={directory}/tokens",
+            "--authorization-mode=RBAC",
+            "--service-account-issuer=https://localhost",
+            f"--service-account-key-file={directory}/server.crt",
+            f"--service-account-signing-key-file={directory}/server.key",
+            "--service-cluster-ip-range=10.96.0.0/24",
         )
 
         def is_ready() -> bool:

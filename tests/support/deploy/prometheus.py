@@ -57,7 +57,9 @@ def running(directory: Path, targets: Mapping[str, Sequence[str]]) -> Iterator[P
     path.write_text(yaml.safe_dump(config))
     found = Prometheus(free_port())
     command = [
-        *(program, f"--config.file={path}", f"--storage.tsdb.path={directory / 'prometheus'}"),
+        program,
+        f"--config.file={path}",
+        f"--storage.tsdb.path={directory / 'prometheus'}",
         f"--web.listen-address=127.0.0.1:{found.port}",
     ]
     with (directory / "prometheus.log").open("wb") as log:

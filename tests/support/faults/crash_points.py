@@ -7,8 +7,19 @@ from typing import Any
 from tests.support.scale import proving
 
 CHANGES = (
-    *("open_append", "open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
-    *("write_file", "rename", "unlink", "make_directory", "remove_directory"),
+    "open_append",
+    "open_write",
+    "writev",
+    "pwrite",
+    "truncate",
+    "sync_data",
+    "sync_directory",
+    "sync_filesystem",
+    "write_file",
+    "rename",
+    "unlink",
+    "make_directory",
+    "remove_directory",
 )
 
 

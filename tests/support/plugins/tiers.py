@@ -20,9 +20,15 @@ TIERS = ("unit", "slow", "essential", "external", "prove")
 EXTERNAL_TIERS = ("external", "prove")
 # A test that uses one of these fixtures is `external` without that mark.
 EXTERNAL_FIXTURES = {
-    *("apache_kafka", "store_kafka", "chromium"),
-    *("postgresql", "postgresql_server", "logical_server"),
-    *("mariadb", "mariadb_server", "binlog_mariadb"),
+    "apache_kafka",
+    "store_kafka",
+    "chromium",
+    "postgresql",
+    "postgresql_server",
+    "logical_server",
+    "mariadb",
+    "mariadb_server",
+    "binlog_mariadb",
 }
 PROCESS_TIMEOUT_S = 400
 _FILE_MARK = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(slow|essential|external|prove)\b", re.MULTILINE)

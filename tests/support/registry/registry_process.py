@@ -24,7 +24,14 @@ class RegistryProcess(BrokerProcess):
 
     def command(self) -> list[str]:
         return [
-            *(sys.executable, "-m", "moldau", "registry", "-b", self._cluster, "--listener", self.bootstrap),
+            sys.executable,
+            "-m",
+            "moldau",
+            "registry",
+            "-b",
+            self._cluster,
+            "--listener",
+            self.bootstrap,
             *self._options,
         ]
 

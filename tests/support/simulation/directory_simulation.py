@@ -143,7 +143,12 @@ class Lives(partition_simulation.Simulation):
                 *(self._commit,) * 4,
                 *(self._tick,) * 3,
                 *(self._send_again,) * 2,
-                *(self._remove, self._shorten, self._delete_records, self._change_place, self._checkpoint, self._alter),
+                self._remove,
+                self._shorten,
+                self._delete_records,
+                self._change_place,
+                self._checkpoint,
+                self._alter,
             )
         )()
 

@@ -110,9 +110,18 @@ class Simulation:
     def run(self, steps: int) -> None:
         """Let things happen."""
         happenings = (
-            *((self._produce, 12), (self._fetch, 30), (self._see, 12), (self._ask, 12), (self._beat, 8)),
-            *((self._die, 1), (self._start, 4), (self._expire, 1), (self._leave, 1), (self._prefer, 1)),
-            *((self._reassign, 1), (self._restart, 2)),
+            (self._produce, 12),
+            (self._fetch, 30),
+            (self._see, 12),
+            (self._ask, 12),
+            (self._beat, 8),
+            (self._die, 1),
+            (self._start, 4),
+            (self._expire, 1),
+            (self._leave, 1),
+            (self._prefer, 1),
+            (self._reassign, 1),
+            (self._restart, 2),
         )
         # Each seed has its own mixture: some faults only show where others are rare.
         weights = [weight * self._random.choice((0.2, 1, 1, 4)) for _, weight in happenings]

@@ -160,7 +160,12 @@ class Simulation:
         actions = (
             *(self._append,) * 6,
             *(self._tick,) * 2,
-            *(self._delete, self._create_again, self._cut, self._begin_later, self._move, self._checkpoint),
+            self._delete,
+            self._create_again,
+            self._cut,
+            self._begin_later,
+            self._move,
+            self._checkpoint,
         )
         action = self.dice.choice(actions)
         name = action.__name__.strip("_")

@@ -183,8 +183,14 @@ class StoreWorld(World):
     async def store(self, conflict_timeout: float | None = None) -> Store:
         servers = ",".join(f"node{id}:{PORT}" for id in self.random.sample(list(self.machines), self.size))
         timeout_s = conflict_timeout or self.random.choice((0, 5, 30))
-        store = Store("bank", bank.EVENTS, bootstrap_servers=servers, partitions=self.partitions,
-                      replication_factor=self.size, conflict_timeout=timeout_s)  # fmt: skip
+        store = Store(
+            "bank",
+            bank.EVENTS,
+            bootstrap_servers=servers,
+            partitions=self.partitions,
+            replication_factor=self.size,
+            conflict_timeout=timeout_s,
+        )
         return await _until_done(store.__aenter__)
 
     async def open_accounts(self, _loop: ClientLoop) -> None:

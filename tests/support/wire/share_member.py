@@ -78,7 +78,15 @@ class ShareMember:
     def fetch_request(self, max_records=500, *, wait_ms=5000, strict=False):
         self.session_epoch += 1
         return share_fetch.ShareFetchRequest(
-            *(self.group, self.id, self.session_epoch - 1, wait_ms, 1, 1 << 20, max_records, max_records, int(strict)),
+            self.group,
+            self.id,
+            self.session_epoch - 1,
+            wait_ms,
+            1,
+            1 << 20,
+            max_records,
+            max_records,
+            int(strict),
             topics=[share_fetch.FetchTopic(self.topic.id, [share_fetch.FetchPartition(self.partition)])],
         )
 

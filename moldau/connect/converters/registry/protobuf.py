@@ -69,8 +69,13 @@ class ProtobufConverter(RegistryConverter):
     @property
     def _mapping(self) -> ProtobufMapping:
         return ProtobufMapping(
-            *(self.optionals, self.wrappers, self.enhanced, self.scrubs),
-            *(self.enum_numbers, self.flattens, self.numbers_unions),
+            self.optionals,
+            self.wrappers,
+            self.enhanced,
+            self.scrubs,
+            self.enum_numbers,
+            self.flattens,
+            self.numbers_unions,
         )
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:

@@ -37,8 +37,13 @@ class NewFiles:
 
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader) -> None:
         self.search_context = SearchContext(
-            *(context.plain_files, context.files, context.generations, context.trackers),
-            *(self.track, finder.owner_of, context.notices.left_out),
+            context.plain_files,
+            context.files,
+            context.generations,
+            context.trackers,
+            self.track,
+            finder.owner_of,
+            context.notices.left_out,
         )
         self._context = context
         self._finder = finder

@@ -111,7 +111,8 @@ class CsvHeaders:
                 self._warnings.warn(
                     "%s is read from byte %d, with the columns of its first header. Any other header before that "
                     "byte is ignored. This is logged for one file only.",
-                    *(printable(block.key), block.start),
+                    printable(block.key),
+                    block.start,
                 )
             if is_new:
                 self._newest[block.key] = block.generation
@@ -119,7 +120,8 @@ class CsvHeaders:
             elif known and known != stored and header.line_starts and header.line_starts[-1] < block.start:
                 logger.warning(
                     "New rows of %s show that its header is in line %d. Earlier records were sent with other columns",
-                    *(printable(block.key), len(header.line_starts)),
+                    printable(block.key),
+                    len(header.line_starts),
                 )
         return header
 

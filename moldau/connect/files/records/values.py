@@ -168,7 +168,8 @@ class FileValues:
             self._warnings.warn(
                 "A line of %s does not have the parser's format, so it is sent in the field %s. "
                 "Further cases are counted in unparsed_lines.",
-                *(file, UNPARSED),
+                file,
+                UNPARSED,
             )
         return [{UNPARSED: part} for part in oversized.pieces(text, most - oversized.size_of({UNPARSED: ""}))]
 

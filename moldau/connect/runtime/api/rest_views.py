@@ -19,8 +19,16 @@ from moldau.core.base.options import HIDDEN
 # These settings identify a connector and its topics. Everybody who may see the connector also sees their values.
 _IDENTIFYING = frozenset(
     {
-        *("name", "connector.class", "tasks.max", "topic", "topics", "kafka.topic", "topics.regex", "topic.prefix"),
-        *("consumer.override.group.id", "errors.deadletterqueue.topic.name"),
+        "name",
+        "connector.class",
+        "tasks.max",
+        "topic",
+        "topics",
+        "kafka.topic",
+        "topics.regex",
+        "topic.prefix",
+        "consumer.override.group.id",
+        "errors.deadletterqueue.topic.name",
     }
 )
 

@@ -56,5 +56,9 @@ class DeletedRecords:
                 "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. Raise the "
                 "topic's retention. If the topic holds the changes of a captured table, send the source a snapshot "
                 "signal to bring the sink up to date",
-                *(self._name, count, expected, expected + count - 1, *place),
+                self._name,
+                count,
+                expected,
+                expected + count - 1,
+                *place,
             )

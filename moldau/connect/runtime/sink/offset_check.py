@@ -178,7 +178,9 @@ class SinkHistoryCheck:
             for place in unproven - Admin(self._connection).committed(self._group).keys():
                 logger.warning(
                     "%s: %s-%d ends before the stored offset %d, so it is treated as a new topic",
-                    *(sink.name, *place, self._next_offsets.pop(place)),
+                    sink.name,
+                    *place,
+                    self._next_offsets.pop(place),
                 )
                 lost.remove(place)
         if not lost and (
@@ -225,7 +227,10 @@ class SinkHistoryCheck:
                     "%s continues %s-%d at offset %d, but its group is at %d. This is harmless after a crash. If the "
                     "cluster was restored from a backup, the sink skips records: move the sink back to the group's "
                     "offset with `moldau connector offsets`",
-                    *(name, *place, self._next_offsets[place], committed.get(place, 0)),
+                    name,
+                    *place,
+                    self._next_offsets[place],
+                    committed.get(place, 0),
                 )
 
 

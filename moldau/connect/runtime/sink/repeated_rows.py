@@ -56,6 +56,7 @@ class RepeatedRows:
                 "%s skips the rows that the CDC source resent to topic %s, to avoid storing them twice. If the "
                 "sink's target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
                 "a snapshot signal for the table",
-                *(self._connector, topic),
+                self._connector,
+                topic,
                 key=topic,
             )

@@ -216,7 +216,8 @@ class SinkTask:
             if chain.removes_data and dead_letters is not None:
                 logger.warning(
                     "%s: dead letters in %s keep the data that the sink's transforms remove; transform in the source",
-                    *(self._config.name, dead_letters),
+                    self._config.name,
+                    dead_letters,
                 )
             if isinstance(sink, FingerprintingSink):
                 event_fields = {name for step in chain.steps for name in step.transform.event_fields}

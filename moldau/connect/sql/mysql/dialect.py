@@ -194,7 +194,10 @@ class MySQL(MySQLWrites):
                 logger.warning(
                     "polling can miss rows that commit late: %s cannot see running transactions. Run GRANT PROCESS "
                     "ON *.* TO '%s'@'%s' and restart the connector, or set %s to the longest transaction time",
-                    *(user, user, host, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
+                    user,
+                    user,
+                    host,
+                    "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms",
                 )
         return unseen_writers() if counting else frozenset()
 

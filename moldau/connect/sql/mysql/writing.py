@@ -45,12 +45,30 @@ _CHANGED_VALUE = (1264, 1265, 1292, 1366)  # warnings that the server has change
 _BAD_RECORD = frozenset(
     {
         *_CHANGED_VALUE,
-        *(1059, 1166, 1300),  # an invalid column name
-        *(1117, 1118),  # too many columns, too large a row
-        *(1267, 1270, 1271, 3854, 3988),  # characters that the column's character set lacks
-        *(1364, 1367, 1416, 1423, 1690, 3140, 3157),  # a missing or invalid value
-        *(1369, 1526, 1644, 3819, 4025),  # rejected by a view, by partitioning, by a trigger or by a CHECK
-        *(1906, 3105),  # a value for a generated column
+        1059,
+        1166,
+        1300,  # an invalid column name
+        1117,
+        1118,  # too many columns, too large a row
+        1267,
+        1270,
+        1271,
+        3854,
+        3988,  # characters that the column's character set lacks
+        1364,
+        1367,
+        1416,
+        1423,
+        1690,
+        3140,
+        3157,  # a missing or invalid value
+        1369,
+        1526,
+        1644,
+        3819,
+        4025,  # rejected by a view, by partitioning, by a trigger or by a CHECK
+        1906,
+        3105,  # a value for a generated column
     }
 )
 _TABLE = """

@@ -510,7 +510,9 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
                     "%s has created the table %s, but continues at its stored offsets, so the table lacks the earlier "
                     "records of %s. To write them, stop the connector, empty the table, reset the offsets of that "
                     "topic (see `moldau connector offsets --help`), and resume",
-                    *(self.name, name, topic),
+                    self.name,
+                    name,
+                    topic,
                 )
 
     def _report_changed_values(self) -> None:
@@ -535,7 +537,9 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
                 self._rounded_columns.add((table, column))
                 logger.warning(
                     "%s: the column %s of %s rounds values: use a wider type, or set moldau.rounding=reject",
-                    *(self.name, column, table),
+                    self.name,
+                    column,
+                    table,
                 )
 
     def _write(self, records: Sequence[SinkRecord]) -> None:

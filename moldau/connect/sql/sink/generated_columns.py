@@ -59,6 +59,8 @@ class GeneratedColumns:
                     self._warnings.warn(
                         "the generated column %s of %s differs from its source: make sure that it has the "
                         "source's expression, or make it an ordinary column and %s",
-                        *(column, table.name, READ_AGAIN),
+                        column,
+                        table.name,
+                        READ_AGAIN,
                         key=(table.name, column),
                     )

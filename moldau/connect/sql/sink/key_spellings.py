@@ -47,7 +47,9 @@ class KeySpellings:
                 "a row of %s replaces the row with the key %s, because the collation of %s treats both spellings as "
                 "equal. This is harmless if the key has only changed its case. If the source has both rows, give the "
                 "key an exact or _bin collation, and %s",
-                *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
+                table.name,
+                ", ".join(map(repr, min(replaced))),
+                ", ".join(key_columns[at] for at in places),
                 READ_AGAIN if is_captured else "reset the connector's offsets",
                 key=table.name,
             )

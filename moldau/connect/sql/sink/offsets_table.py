@@ -148,8 +148,12 @@ class SinkOffsetsTable:
             if not self._has_column(column):  # If the column exists now, another task has just added it.
                 logger.warning(
                     "%s cannot detect %s (%s); as the table's owner, run: ALTER TABLE %s ADD COLUMN %s %s",
-                    *(self._connector, _NOTICED_BY[column], str(error).partition("\n")[0]),
-                    *(OFFSETS_TABLE, column, str(OFFSETS.c[column].type).lower()),
+                    self._connector,
+                    _NOTICED_BY[column],
+                    str(error).partition("\n")[0],
+                    OFFSETS_TABLE,
+                    column,
+                    str(OFFSETS.c[column].type).lower(),
                 )
                 return False
         return True
@@ -225,7 +229,12 @@ class SinkOffsetsTable:
                     logger.warning(
                         "%s reads %s-%d from its start: the stored offset %d belongs to another topic (id %s, now "
                         "%s). Existing rows stay; for a database copy, send a snapshot signal to remove stale rows",
-                        *(self._connector, topic, number, offset, topic_id, current),
+                        self._connector,
+                        topic,
+                        number,
+                        offset,
+                        topic_id,
+                        current,
                     )
                     offsets[place] = 0
                 row = OFFSETS.update().where(self._of(place), OFFSETS.c.next_offset == offset)

@@ -412,13 +412,18 @@ class RowWriter:
                 "%s gets whole keys in its column %s, as JSON arrays: the keys have several parts, but %s lists only "
                 "one column. List a column for each part, and use a new table. If a program's group_by was edited, "
                 "also use a new topic",
-                *(name, options.pk_fields[0], options.names.pk_fields),
+                name,
+                options.pk_fields[0],
+                options.names.pk_fields,
             )
         elif last is not None and (field := other_key_field(last, options.pk_fields[0])):
             self._reminders.warn(
                 "%s gets the record key in its column %s, instead of the value's field of that name. The key seems to "
                 "be the field %s: name that field in %s, and use a new table",
-                *(name, options.pk_fields[0], field, options.names.pk_fields),
+                name,
+                options.pk_fields[0],
+                field,
+                options.names.pk_fields,
             )
 
     def _warn_of_partial_key(self, name: TableName, record: SinkRecord) -> None:
@@ -434,7 +439,10 @@ class RowWriter:
                 "the key of the source of %s also has %s, but %s leaves out those fields. Rows that differ only in "
                 "those fields replace each other, and updating those fields may delete a row. For an exact copy, "
                 "remove that setting, and %s",
-                *(name, ", ".join(omitted), self._options.names.pk_fields, READ_AGAIN),
+                name,
+                ", ".join(omitted),
+                self._options.names.pk_fields,
+                READ_AGAIN,
             )
 
     def _write_by_source_key(
@@ -520,7 +528,10 @@ class RowWriter:
         if is_absent and records[0].offset > 0 and not any(map(_is_counted, records)):
             logger.warning(
                 "the table %s is created at offset %d of %s. If it was dropped, it lacks its earlier rows: %s",
-                *(name, records[0].offset, records[0].origin.topic, READ_AGAIN),
+                name,
+                records[0].offset,
+                records[0].origin.topic,
+                READ_AGAIN,
             )
         primary_key = options.pk_fields if matched_key_fields(options, view) else keys
         table = self._tables.fitted(name, required, primary_key, types_of, fill)
@@ -786,7 +797,9 @@ class RowWriter:
                 logger.warning(
                     "the new column %s of %s is NULL in older rows. Moldau's capture connectors send the missing "
                     "values automatically; with Debezium, %s",
-                    *(field, table.name, READ_AGAIN),
+                    field,
+                    table.name,
+                    READ_AGAIN,
                 )
             else:
                 value = _read(self._readers(table, [field], {field: schema}, True), {field: schema.default})[field]

@@ -128,7 +128,8 @@ class UntypedValues:
         self._warnings.warn(
             "the columns of %s are inferred from a change event, so a time may be stored as a number and bytes as "
             "text. %s",
-            *(name, _ADVICE),
+            name,
+            _ADVICE,
             key=name,
         )
 

@@ -236,7 +236,15 @@ class SqlSourceSettings(JdbcSettings):
         elif limit := _ROW_LIMIT.fullmatch(suffix):
             rows, suffix = min(rows, int(limit[1] or limit[2])), ""
         return PollerSettings(
-            *(self.mode, counting, timestamps, self.key, rows, self.delay_ms, self.gap_ms, self.gaps, self.once),
+            self.mode,
+            counting,
+            timestamps,
+            self.key,
+            rows,
+            self.delay_ms,
+            self.gap_ms,
+            self.gaps,
+            self.once,
             granularity=self.granularity,
             numeric_mapping=self.numeric_mapping or (PRECISION_ONLY if self.maps_precision else NONE),
             zone=self.zone,

@@ -23,8 +23,18 @@ from moldau.connect.parsing.timestamps import NAMED_ZONES
 DAY_MS = 86_400_000
 
 MONTHS = (
-    *("January", "February", "March", "April", "May", "June"),
-    *("July", "August", "September", "October", "November", "December"),
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
 )
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 _ZONE_NAMES = "UTC GMT WET WEST CET CEST EET EEST MSK JST KST AEST AEDT EST EDT MST MDT PST PDT"

@@ -24,10 +24,18 @@ from moldau.core.net.http_client import HttpResponse
 
 _OUTAGE_TYPES = frozenset(
     {
-        *("cluster_block_exception", "index_create_block_exception", "index_closed_exception"),
-        *("circuit_breaking_exception", "es_rejected_execution_exception", "rejected_execution_exception"),
-        *("node_not_connected_exception", "node_disconnected_exception", "node_closed_exception"),
-        *("connect_transport_exception", "receive_timeout_transport_exception", "no_shard_available_action_exception"),
+        "cluster_block_exception",
+        "index_create_block_exception",
+        "index_closed_exception",
+        "circuit_breaking_exception",
+        "es_rejected_execution_exception",
+        "rejected_execution_exception",
+        "node_not_connected_exception",
+        "node_disconnected_exception",
+        "node_closed_exception",
+        "connect_transport_exception",
+        "receive_timeout_transport_exception",
+        "no_shard_available_action_exception",
         "task_cancelled_exception",
     }
 )
@@ -39,9 +47,16 @@ _LIMIT_REACHED = re.compile(
 # would fail again.
 _DOCUMENT_TYPES = frozenset(
     {
-        *("fail_processor_exception", "ingest_processor_exception", "script_exception"),
-        *("class_cast_exception", "null_pointer_exception", "arithmetic_exception", "date_time_exception"),
-        *("illegal_argument_exception", "number_format_exception", "json_parse_exception"),
+        "fail_processor_exception",
+        "ingest_processor_exception",
+        "script_exception",
+        "class_cast_exception",
+        "null_pointer_exception",
+        "arithmetic_exception",
+        "date_time_exception",
+        "illegal_argument_exception",
+        "number_format_exception",
+        "json_parse_exception",
     }
 )
 # Advice for errors that every document of the index would get. Each pattern matches the beginning of "TYPE: REASON".

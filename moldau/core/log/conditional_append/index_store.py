@@ -223,7 +223,9 @@ class VersionIndexStore:
                 logger.warning(
                     "%s: offsets %d to %d were deleted before this replica indexed them. If it leads, it may report "
                     "outdated versions for streams that end in that range. Prefer a leader without this warning",
-                    *(log.directory, self.offset, log.earliest_offset - 1),
+                    log.directory,
+                    self.offset,
+                    log.earliest_offset - 1,
                 )
                 self.offset = log.earliest_offset
                 index.skip_to(self.offset)

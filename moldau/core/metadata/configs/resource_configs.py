@@ -19,8 +19,12 @@ MOLDAU_GROUP_PREFIXES = ("moldau.share.retry.", "moldau.share.acquire.")
 _HOUR_MS = 3_600_000
 _MATCHED = frozenset(
     (
-        *("client_instance_id", "client_id", "client_software_name", "client_software_version"),
-        *("client_source_address", "client_source_port"),
+        "client_instance_id",
+        "client_id",
+        "client_software_name",
+        "client_software_version",
+        "client_source_address",
+        "client_source_port",
     )
 )
 

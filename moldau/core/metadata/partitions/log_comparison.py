@@ -205,13 +205,25 @@ class LogComparisons:
             wait = self._waits[key] = _Wait(leader_epoch, now_ms + self._wait_ms)
             log.info(
                 "%s-%d: broker %d %s; waiting up to %d ms (%s) to compare its log with broker %s",
-                *(topic.name, index, comparison.leader, why, self._wait_ms, WAIT_CONFIG, awaited),
+                topic.name,
+                index,
+                comparison.leader,
+                why,
+                self._wait_ms,
+                WAIT_CONFIG,
+                awaited,
             )
         if now_ms < wait.deadline_ms:
             return True
         log.warning(
             "%s-%d: broker %s did not return within %d ms (%s). Broker %d %s and now leads: records that exist only "
             "on the absent replicas may be lost",
-            *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader, why),
+            topic.name,
+            index,
+            awaited,
+            self._wait_ms,
+            WAIT_CONFIG,
+            comparison.leader,
+            why,
         )
         return False

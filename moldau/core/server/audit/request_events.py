@@ -26,11 +26,30 @@ from moldau.security.tenants.tenant import owner_of
 # APIs that change something other than records, committed offsets and group membership.
 MUTATING_APIS = frozenset(
     {
-        *(19, 20, 21, 37),  # topics, their records and partitions
-        *(30, 31, 38, 39, 40, 51),  # ACLs, delegation tokens, users
-        *(33, 34, 44, 49, 57),  # settings, directories, quotas, features
-        *(42, 47, 91, 92),  # groups and their offsets
-        *(43, 45, 64, 80, 81),  # leaders, replicas, brokers, voters
+        19,
+        20,
+        21,
+        37,  # topics, their records and partitions
+        30,
+        31,
+        38,
+        39,
+        40,
+        51,  # ACLs, delegation tokens, users
+        33,
+        34,
+        44,
+        49,
+        57,  # settings, directories, quotas, features
+        42,
+        47,
+        91,
+        92,  # groups and their offsets
+        43,
+        45,
+        64,
+        80,
+        81,  # leaders, replicas, brokers, voters
         27,  # aborting hanging transactions
     }
 )

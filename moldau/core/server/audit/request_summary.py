@@ -31,10 +31,26 @@ TEXT_MAX = 256  # the maximum length of one value, in characters
 ENTITIES = frozenset({"topicName", "groupId", "transactionalId"})
 SAFE_TEXT_FIELDS = frozenset(
     {
-        *("name", "resource_name", "resource_name_filter", "principal", "principal_filter", "host", "host_filter"),
-        *("principal_type", "principal_name", "owner_principal_type", "owner_principal_name"),
-        *("entity_type", "entity_name", "key", "feature", "topic"),
-        *("groups", "groups_names", "group_ids", "configuration_keys"),
+        "name",
+        "resource_name",
+        "resource_name_filter",
+        "principal",
+        "principal_filter",
+        "host",
+        "host_filter",
+        "principal_type",
+        "principal_name",
+        "owner_principal_type",
+        "owner_principal_name",
+        "entity_type",
+        "entity_name",
+        "key",
+        "feature",
+        "topic",
+        "groups",
+        "groups_names",
+        "group_ids",
+        "configuration_keys",
     }
 )
 _TENANT_SETTINGS = frozenset(

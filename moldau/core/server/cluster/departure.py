@@ -64,7 +64,8 @@ class Departure:
         """Stop this node, because it was removed from the cluster while it was down."""
         log.warning(
             "node %d was removed with `moldau cluster leave` while it was down. It can return only with %s=true",
-            *(self._node_id, REJOIN),
+            self._node_id,
+            REJOIN,
         )
         self._leave(has_noticed=False)
 

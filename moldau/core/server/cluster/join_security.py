@@ -22,15 +22,28 @@ _SECURED = ("SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _KEY_STORE = re.compile(r"(^|\.)ssl\.(keystore\.|key\.password$)")
 _PASSWORD_LOGIN = re.compile(r"\.(plain|scram-sha-\d+)\.sasl\.jaas\.config$")  # see `_login_settings`
 _PREFIXES = (
-    *("ssl.", "sasl.", "principal.builder.", "delegation.token.", LISTENER_PREFIX),
-    *("moldau.ssl.", "moldau.sasl.", "moldau.oauthbearer."),
+    "ssl.",
+    "sasl.",
+    "principal.builder.",
+    "delegation.token.",
+    LISTENER_PREFIX,
+    "moldau.ssl.",
+    "moldau.sasl.",
+    "moldau.oauthbearer.",
     "moldau.audit.authorization",
 )
 _NAMES = frozenset(
     {
-        *("authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found", "connections.max.reauth.ms"),
-        *(PROTOCOL_MAP, "inter.broker.listener.name", "security.inter.broker.protocol"),
-        *(MIRROR_KEY, REMOTE_KEYS, "moldau.remote.storage.s3.secret.access.key"),
+        "authorizer.class.name",
+        "super.users",
+        "allow.everyone.if.no.acl.found",
+        "connections.max.reauth.ms",
+        PROTOCOL_MAP,
+        "inter.broker.listener.name",
+        "security.inter.broker.protocol",
+        MIRROR_KEY,
+        REMOTE_KEYS,
+        "moldau.remote.storage.s3.secret.access.key",
         "moldau.audit.topic",
         "moldau.metrics.principal",  # without it, the node exports no lag for the groups that it coordinates
     }

@@ -336,7 +336,11 @@ class ClusterMembership:
                 log.warning(
                     "this node inherits %s=%s from the earlier node %d. This value overrides the cluster's setting: "
                     "remove it with `moldau cluster alter %d --reset %s`",
-                    *(name, value, node_id, node_id, name),
+                    name,
+                    value,
+                    node_id,
+                    node_id,
+                    name,
                 )
 
     async def unfence_broker(self) -> None:

@@ -40,9 +40,24 @@ CODES = ("error_code", "partition_error_code")
 QUOTA_ENTITY_FIELD = "entity"  # the field that identifies a quota entry
 # Fields that identify an entry, in order of priority.
 _KEYS = (
-    *("group_id", "group", "name", "topic", "topic_name", "topic_id"),
-    *("partition", "partition_index", "index", "partition_id", "partition_indexes", "partitions"),
-    *("resource_name", "key", "coordinator_keys", "member_id", "transactional_id", "producer_id"),
+    "group_id",
+    "group",
+    "name",
+    "topic",
+    "topic_name",
+    "topic_id",
+    "partition",
+    "partition_index",
+    "index",
+    "partition_id",
+    "partition_indexes",
+    "partitions",
+    "resource_name",
+    "key",
+    "coordinator_keys",
+    "member_id",
+    "transactional_id",
+    "producer_id",
 )
 _KIND_OF_ENTITY = {"topicName": "topic", "groupId": "group", "transactionalId": "transactional_id"}
 _KINDS = {
@@ -56,8 +71,20 @@ _KINDS = {
 # Fields that Kafka sets to -1 (unknown) next to an error.
 _UNKNOWN = frozenset(
     {
-        *("base_offset", "committed_offset", "high_watermark", "low_watermark", "end_offset", "offset", "timestamp"),
-        *("node_id", "port", "producer_id", "producer_epoch", "generation_id", "leader_id", "leader_epoch"),
+        "base_offset",
+        "committed_offset",
+        "high_watermark",
+        "low_watermark",
+        "end_offset",
+        "offset",
+        "timestamp",
+        "node_id",
+        "port",
+        "producer_id",
+        "producer_epoch",
+        "generation_id",
+        "leader_id",
+        "leader_epoch",
     }
 )
 _ECHOED_FIELDS = frozenset({*_KEYS, "resource_type", "group_instance_id", "session_id", "user"})

@@ -179,7 +179,8 @@ class LeaderOffsets:
             self._warnings.warn(
                 "consumer lag metrics are missing for partitions led by broker %d, which responded with %s. Add this "
                 "broker's principal to super.users, or allow it to DESCRIBE and READ all topics",
-                *(leader, ErrorCode(code).name),
+                leader,
+                ErrorCode(code).name,
             )
 
 

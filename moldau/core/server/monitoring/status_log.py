@@ -40,6 +40,9 @@ class StatusLog:
             self._appended = status.appended
             log.info(
                 "%d connections, %d partitions, %d records in the last %g s",
-                *(status.connections, status.partitions, new, self._interval_ms / 1000),
+                status.connections,
+                status.partitions,
+                new,
+                self._interval_ms / 1000,
             )
         self._due_ms = now_ms + self._interval_ms

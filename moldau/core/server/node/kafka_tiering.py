@@ -42,5 +42,6 @@ def warn_about_kafka_segments(image: MetadataImage) -> None:
         log.warning(
             "this cluster has used Apache Kafka's tiered storage. Records of %s that exist only in that storage "
             "cannot be read by Moldau. If you do not need those records, delete the topic %s",
-            *(some_of(topics), KAFKA_SEGMENTS_TOPIC),
+            some_of(topics),
+            KAFKA_SEGMENTS_TOPIC,
         )

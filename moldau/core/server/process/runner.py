@@ -75,7 +75,10 @@ def _warn_about_omitted_broker(config: BrokerConfig) -> None:
     if omitted is not None:
         log.warning(
             "%s holds %s of broker %d: unless that broker runs separately, start with --brokers %d",
-            *(omitted.path, omitted.partition, omitted.broker_id, omitted.broker_id - config.node_id + 1),
+            omitted.path,
+            omitted.partition,
+            omitted.broker_id,
+            omitted.broker_id - config.node_id + 1,
         )
 
 

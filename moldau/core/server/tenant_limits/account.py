@@ -448,5 +448,8 @@ class TenantAccount:
             log.warning(
                 "tenant %s can exceed %s=%d: %d of its partitions are not counted until this broker has read their "
                 "manifests from the store",
-                *(self.tenant.name, MAX_REMOTE_STORAGE, limit, unsized),
+                self.tenant.name,
+                MAX_REMOTE_STORAGE,
+                limit,
+                unsized,
             )

@@ -193,7 +193,11 @@ class DeadLetterQueue:
     def _warn_of_missing_copy(self, offset: int, why: str) -> None:
         self._warnings.warn(
             "share group %r, %s-%d: the dead letter of offset %d has no copy of the original record. %s",
-            *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
+            self._key.group_id,
+            self._partition.topic,
+            self._key.partition,
+            offset,
+            why,
             key=why,
         )
 

@@ -75,7 +75,9 @@ class LostStateCheck:
             log.warning(
                 "share group %r, %s-%d: its state is missing, so it starts at the oldest record. To start elsewhere, "
                 "stop its members and reset its offsets",
-                *(key.group_id, topic, key.partition),
+                key.group_id,
+                topic,
+                key.partition,
             )
             request = initialize.PartitionData(key.partition, STATE_EPOCH, 0)
             self._persister.run(INITIALIZE, key, request).then(partial(self._finish, shard, key))

@@ -185,7 +185,10 @@ class LeaderUploads:
                 )
             logger.warning(
                 "%s-%d: the bucket has different records from offset %d on. They stay in %s, outside of the log",
-                *(log.topic, log.partition, log.start_offset, self.remote.path),
+                log.topic,
+                log.partition,
+                log.start_offset,
+                self.remote.path,
             )
             manifest, abandoned = planning.forked(stored, log), stored
         if (gap_start := max(manifest.end_offset, log.earliest_offset)) < log.start_offset:

@@ -74,7 +74,10 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
     partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
     logger.warning(
         "%s-%d had lost the end marker of the transaction at offset %d. The transaction was %s",
-        *(log.topic, log.partition, state.first_offset, "committed and may lack records" if commit else "aborted"),
+        log.topic,
+        log.partition,
+        state.first_offset,
+        "committed and may lack records" if commit else "aborted",
     )
 
 

@@ -349,7 +349,8 @@ class PartitionTask:
             logger.warning(
                 "%s. Because %s=true, new records reuse the offsets from there on. Rewind any groups and sinks that "
                 "are past that offset, and rebuild stream programs",
-                *(loss, UNCLEAN),
+                loss,
+                UNCLEAN,
             )
             return
         if not self._has_lost_records:
@@ -405,7 +406,10 @@ class PartitionTask:
         if earliest > log.earliest_offset and self._is_leader and self._context.writer().is_restored:
             logger.warning(
                 "%s-%d: offsets %d to %d are not in the backup, and are no longer in the store",
-                *(log.topic, log.partition, log.earliest_offset, earliest - 1),
+                log.topic,
+                log.partition,
+                log.earliest_offset,
+                earliest - 1,
             )
         log.advance_start_offset(earliest)
         remote.wake()

@@ -141,7 +141,8 @@ class TopicPurge:
             log.warning(
                 "the objects of the deleted topic %s may stay in this node's store: %s. Fix that first. If `moldau "
                 "remote list` still shows the objects, run `moldau remote restore`, and delete the topic again",
-                *(folder, self._ownership.url_problem),
+                folder,
+                self._ownership.url_problem,
             )
         self._strays = folders
 

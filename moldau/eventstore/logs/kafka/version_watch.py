@@ -44,5 +44,10 @@ class VersionWatch:
             logger.error(
                 "%s-%d: %d records have an unexpected stream version, the first at offset %d (stream %r, version %d). "
                 "They were written by a plain producer or repeated by a mirror, and views built from them may be wrong",
-                *(self._topic, partition, len(wrong), wrong[0].offset, wrong[0].stream, wrong[0].version),
+                self._topic,
+                partition,
+                len(wrong),
+                wrong[0].offset,
+                wrong[0].stream,
+                wrong[0].version,
             )

@@ -517,7 +517,10 @@ class ProcessSteps:
             logger.warning(
                 "process manager %s: process %r continues without version %d of the deleted stream %r. Any unsent "
                 "commands for that event are dropped",
-                *(self.name, id, trigger.version, trigger.stream),
+                self.name,
+                id,
+                trigger.version,
+                trigger.stream,
             )
             return []
         events = await self.parts.decode(stored, subjects)

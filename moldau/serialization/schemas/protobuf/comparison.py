@@ -19,8 +19,10 @@ from moldau.serialization.schemas.protobuf.linker import LinkedFile, messages
 Field = pb.FieldDescriptorProto
 
 _SAME_WIRE_TYPE: Final = (
-    *(("int32", "int64", "uint32", "uint64", "bool", "enum"), ("sint32", "sint64")),
-    *(("fixed32", "sfixed32"), ("fixed64", "sfixed64")),
+    ("int32", "int64", "uint32", "uint64", "bool", "enum"),
+    ("sint32", "sint64"),
+    ("fixed32", "sfixed32"),
+    ("fixed64", "sfixed64"),
 )
 # Types with the same wire encoding are compatible. This maps each type to one representative of its group.
 _WIRE: Final = {name: names[0] for names in _SAME_WIRE_TYPE for name in names}

@@ -112,7 +112,10 @@ class MessagePaths:
         self._warnings.warn(
             "Protobuf records are read as %s, but may be %s: serializers differ in whether a map field has a "
             "message index. Set %s=%s to keep this choice, or %s to read the other message",
-            *(likelier.full_name, other.full_name, COUNTING_VARIABLE, self._counting),
+            likelier.full_name,
+            other.full_name,
+            COUNTING_VARIABLE,
+            self._counting,
             *(counting for counting in Counting if counting is not self._counting),
             key=likelier.full_name,
         )

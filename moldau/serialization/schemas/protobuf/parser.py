@@ -28,8 +28,10 @@ MAX_FIELD: Final = 536_870_911
 MAX_ENUM: Final = 2_147_483_647
 _MAX_NESTING: Final = 32  # the same limit as in protoc
 _INTEGERS: Final = (
-    *(FieldDescriptor.CPPTYPE_INT32, FieldDescriptor.CPPTYPE_INT64),
-    *(FieldDescriptor.CPPTYPE_UINT32, FieldDescriptor.CPPTYPE_UINT64),
+    FieldDescriptor.CPPTYPE_INT32,
+    FieldDescriptor.CPPTYPE_INT64,
+    FieldDescriptor.CPPTYPE_UINT32,
+    FieldDescriptor.CPPTYPE_UINT64,
 )
 
 

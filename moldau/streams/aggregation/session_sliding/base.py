@@ -381,7 +381,9 @@ class DynamicWindows(ABC):
         self._warnings.warn(
             "table %s: %d records expired: windows that end at or before %d can no longer be corrected. To correct "
             "windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
-            *(self._what.name, frame.height, self._retention.horizon),
+            self._what.name,
+            frame.height,
+            self._retention.horizon,
             now_ms=self._context.clock.now_ms,
         )
 

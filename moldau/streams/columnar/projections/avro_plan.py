@@ -63,8 +63,16 @@ _DAY_MS = 86_400_000
 _FIRST_DAY, _LAST_DAY = -719_162, 2_932_896  # the range of Python's dates, in days since 1970
 _DECIMAL_BYTES, _DECIMAL_SCALE = 16, 38
 _UNCONSTRAINED = (
-    *(mi.BoolType(), mi.IntType(), mi.FloatType(), mi.StrType(), mi.BytesType(), mi.DateTimeType()),
-    *(mi.DateType(), mi.TimeType(), mi.UUIDType(), mi.DecimalType()),
+    mi.BoolType(),
+    mi.IntType(),
+    mi.FloatType(),
+    mi.StrType(),
+    mi.BytesType(),
+    mi.DateTimeType(),
+    mi.DateType(),
+    mi.TimeType(),
+    mi.UUIDType(),
+    mi.DecimalType(),
 )
 
 

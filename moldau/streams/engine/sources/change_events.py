@@ -183,14 +183,17 @@ class _EventDecoder:
             logger.warning(
                 "%s no longer has the column %s, but stored rows keep their values. If the column was dropped, send "
                 "the connector a snapshot signal for the table",
-                *(self.source.topic, field),
+                self.source.topic,
+                field,
             )
         for field in sorted(self._unreported.difference(fields, self._dropped)):
             self._unreported.remove(field)
             logger.warning(
                 "%s has rows without the column %s, so that field gets its default. This is expected if the column "
                 "was added later. Otherwise, check the field's name. The columns are: %s",
-                *(self.source.topic, field, ", ".join(columns)),
+                self.source.topic,
+                field,
+                ", ".join(columns),
             )
 
     def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, pl.Series, Numbers]]:
@@ -388,7 +391,8 @@ class TableChanges:
         self._warnings.warn(
             "%s has records copied from %s, whose source table was emptied or read again. Deleted rows stay in this "
             "table, because the copy may be incomplete. To remove them, read the original topic instead",
-            *(self._topic, mark.topic),
+            self._topic,
+            mark.topic,
         )
         return writer, None
 

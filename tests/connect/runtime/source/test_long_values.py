@@ -138,8 +138,12 @@ def test_plain_text_is_split_if_the_function_needs_the_whole_line(tmp_path: Path
 @pytest.mark.parametrize(
     ("function", "count"),
     [
-        *(("with_json_payload", 2), ("with_json_message", 2), ("with_tenant_as_text", 2)),
-        *(("only_acme", 0), ("with_site", 0), ("as_json_text", 0)),
+        ("with_json_payload", 2),
+        ("with_json_message", 2),
+        ("with_tenant_as_text", 2),
+        ("only_acme", 0),
+        ("with_site", 0),
+        ("as_json_text", 0),
     ],
 )
 def test_splitting_text_that_a_function_has_produced_is_warned_of_and_counted(

@@ -83,6 +83,10 @@ def test_every_captured_type_returns_to_its_column(postgresql: Target, mariadb: 
         assert apply(other, given[:2]) == [1]
         [row] = other.sql("SELECT c_date, c_timestamp, c_timestamptz, c_numeric_30_, c_date__, c_uuid FROM t")
         assert list(map(str, row)) == [
-            *("2024-02-29", "2024-03-04 05:06:07.123456", "2024-03-04 03:06:07.123456"),
-            *(*TYPES["numeric(30)"], '["2024-02-29"]', *TYPES["uuid"]),
+            "2024-02-29",
+            "2024-03-04 05:06:07.123456",
+            "2024-03-04 03:06:07.123456",
+            *TYPES["numeric(30)"],
+            '["2024-02-29"]',
+            *TYPES["uuid"],
         ]

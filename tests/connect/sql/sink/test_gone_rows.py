@@ -109,7 +109,10 @@ def test_rows_go_only_when_the_snapshot_is_complete_also_across_restarts(target:
     assert topics.apply(marked(change("u", 3), "reading"), marked(change("c", 9), "reading")) == [1, 2, 3, 4, 9]
     assert key_tables(target)
     assert topics.apply(change("d", 9), marked(change("r", 5), "last", 4), marked(change("c", 6), "read", 4)) == [
-        *(1, 3, 5, 6)
+        1,
+        3,
+        5,
+        6,
     ]
     assert (topics.counts["removed_rows"], key_tables(target)) == (2, [])
     assert topics.apply(marked(change("c", 7), "read", 4)) == [1, 3, 5, 6, 7]

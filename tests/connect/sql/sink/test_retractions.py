@@ -17,9 +17,14 @@ from tests.connect.sql.conftest import Target, on_servers
 UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id"}
 RETRACT = [("moldau.retraction", b"true")]
 CHANGES = [
-    *[(1, None, []), (1, None, RETRACT), (1, 7, [])],  # corrected
-    *[(2, 5, []), (2, 5, RETRACT)],  # removed
-    *[(3, 8, []), (3, None, RETRACT), (3, 9, RETRACT)],  # the row has another result
+    (1, None, []),
+    (1, None, RETRACT),
+    (1, 7, []),  # corrected
+    (2, 5, []),
+    (2, 5, RETRACT),  # removed
+    (3, 8, []),
+    (3, None, RETRACT),
+    (3, 9, RETRACT),  # the row has another result
 ]
 
 

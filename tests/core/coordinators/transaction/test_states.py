@@ -27,6 +27,12 @@ def test_an_idle_state_cannot_prepare_a_commit() -> None:
 
 def test_states_have_their_kafka_names() -> None:
     assert [state.shown for state in TransactionState] == [
-        *("Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"),
-        *("Dead", "PrepareEpochFence"),
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "PrepareAbort",
+        "CompleteCommit",
+        "CompleteAbort",
+        "Dead",
+        "PrepareEpochFence",
     ]

@@ -17,8 +17,16 @@ from tests.support.faults.crash_points import points_to_try
 from tests.support.log.compactor import Compactor
 
 CHANGES = (
-    *("open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
-    *("write_file", "rename", "unlink"),
+    "open_write",
+    "writev",
+    "pwrite",
+    "truncate",
+    "sync_data",
+    "sync_directory",
+    "sync_filesystem",
+    "write_file",
+    "rename",
+    "unlink",
 )
 
 

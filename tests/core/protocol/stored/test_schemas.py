@@ -39,7 +39,14 @@ def test_keys_of_older_registries_are_parsed() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        *(None, b"", b"{", b"[]", b"1", b"\xff", b'{"keytype":"ASSOCIATION","magic":0}', b'{"keytype":["x"]}'),
+        None,
+        b"",
+        b"{",
+        b"[]",
+        b"1",
+        b"\xff",
+        b'{"keytype":"ASSOCIATION","magic":0}',
+        b'{"keytype":["x"]}',
         b'{"keytype":"SCHEMA","subject":"s","version":0,"magic":1}',
         b'{"keytype":"SCHEMA","subject":7,"version":1,"magic":1}',
         b'{"keytype":"CONTEXT","tenant":"other","context":".x","magic":0}',

@@ -25,9 +25,29 @@ pytestmark = pytest.mark.slow
 SEEDS = Seeds("balancer_seeds", test=1, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
-    *("grown", "shrunk", "filled", "killed", "split", "maintained", "reassigned", "controller lost during moves"),
-    *("evacuation", "factor", "racks", "disk", "topic_count", "bytes", "traffic", "count", "leaders"),
-    *("done", "cancelled", "at the limit", "single replica moved", "even", "acknowledged"),
+    "grown",
+    "shrunk",
+    "filled",
+    "killed",
+    "split",
+    "maintained",
+    "reassigned",
+    "controller lost during moves",
+    "evacuation",
+    "factor",
+    "racks",
+    "disk",
+    "topic_count",
+    "bytes",
+    "traffic",
+    "count",
+    "leaders",
+    "done",
+    "cancelled",
+    "at the limit",
+    "single replica moved",
+    "even",
+    "acknowledged",
 }
 
 

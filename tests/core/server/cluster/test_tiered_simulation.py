@@ -24,10 +24,27 @@ from tests.support.virtual_cluster.tiered_simulation import run
 SEEDS = Seeds("tiered_seeds", test=1, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
-    *("crash", "crashed at a step", "crash_all", "power cut in page-cache mode", "stop_cleanly", "freeze", "isolate"),
-    *("change_leader", "move", "trim", "recreate", "interrupt_store", "expired", *FAULTS),
-    *("relocate", "outrun_manifest", "outdated manifest"),
-    *("UploadSegment", "DownloadChunk", "LoadProducers", "DeleteTopic"),
+    "crash",
+    "crashed at a step",
+    "crash_all",
+    "power cut in page-cache mode",
+    "stop_cleanly",
+    "freeze",
+    "isolate",
+    "change_leader",
+    "move",
+    "trim",
+    "recreate",
+    "interrupt_store",
+    "expired",
+    *FAULTS,
+    "relocate",
+    "outrun_manifest",
+    "outdated manifest",
+    "UploadSegment",
+    "DownloadChunk",
+    "LoadProducers",
+    "DeleteTopic",
 }
 # The full size of `make prove` crashes at every step.
 STRIDE = 1 if proving() else 17

@@ -31,10 +31,19 @@ def test_quotas_are_listed_in_the_order_of_kafka(tmp_path: Path) -> None:
             wire.call(AlterClientQuotasRequest([entry]), AlterClientQuotasResponse, 1)
         entries = wire.call(DescribeClientQuotasRequest([]), DescribeClientQuotasResponse, 1).entries or []
     assert [each.entity[0].entity_name for each in entries] == [
-        *("alice", "bob", "Zoë", None, "dave", "carol", "orders-team")
+        "alice",
+        "bob",
+        "Zoë",
+        None,
+        "dave",
+        "carol",
+        "orders-team",
     ]
     assert [value.key for value in entries[0].values] == [
-        *("producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate", "request_percentage")
+        "producer_byte_rate",
+        "consumer_byte_rate",
+        "controller_mutation_rate",
+        "request_percentage",
     ]
 
 

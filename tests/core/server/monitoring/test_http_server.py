@@ -178,11 +178,9 @@ def test_an_oversized_request_head_gets_431(running: Running) -> None:
     st.binary(max_size=200)
     | st.builds(
         lambda *parts: b" ".join(parts),
-        *[
-            st.sampled_from([b"GET", b"PUT", b"", b"\xff"]),
-            st.binary(max_size=20),
-            st.sampled_from([b"HTTP/1.1", b"9"]),
-        ],
+        st.sampled_from([b"GET", b"PUT", b"", b"\xff"]),
+        st.binary(max_size=20),
+        st.sampled_from([b"HTTP/1.1", b"9"]),
     )
 )
 def test_a_malformed_request_does_not_stop_the_server(running: Running, head: bytes) -> None:

@@ -10,19 +10,30 @@ from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.json_schema.patterns import compiled
 
 PATTERNS = (
-    *("^a+$", "^(a+)+$", "^[a-z0-9]+(-[a-z0-9]+)*$", "a|b", "^(?!x)[a-z]{2,4}$", r"^\d{3}-\d{4}$", "", "^$", "x?y*z+"),
-    *(
-        r"\bfo\b",
-        "[^a-c]",
-        "(ab|a)(bc|c)?$",
-        "^.{3}$",
-        r"[\w.]+@[\w]+",
-        "^(a|b|)*c",
-        "^[A-Z-]$",
-        r"[\]x]",
-        "(?:ab){2,}",
-    ),
-    *("a{2}b{0,1}", "(?=.*a)(?=.*b)^[abc]+$", r"\Bo", r"^\S+ \D$", "a*?b", r"\x61\u0062"),
+    "^a+$",
+    "^(a+)+$",
+    "^[a-z0-9]+(-[a-z0-9]+)*$",
+    "a|b",
+    "^(?!x)[a-z]{2,4}$",
+    r"^\d{3}-\d{4}$",
+    "",
+    "^$",
+    "x?y*z+",
+    r"\bfo\b",
+    "[^a-c]",
+    "(ab|a)(bc|c)?$",
+    "^.{3}$",
+    r"[\w.]+@[\w]+",
+    "^(a|b|)*c",
+    "^[A-Z-]$",
+    r"[\]x]",
+    "(?:ab){2,}",
+    "a{2}b{0,1}",
+    "(?=.*a)(?=.*b)^[abc]+$",
+    r"\Bo",
+    r"^\S+ \D$",
+    "a*?b",
+    r"\x61\u0062",
 )
 
 

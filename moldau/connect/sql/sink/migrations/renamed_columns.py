@@ -231,7 +231,8 @@ class RenamedColumns:
         if statements and is_swapped and not _is_read_again(plan):
             logger.warning(
                 "the columns of %s were exchanged by hand. If the sink then wrote records from before the exchange, %s",
-                *(name, READ_AGAIN),
+                name,
+                READ_AGAIN,
             )
         if statements and not is_swapped:
             migrations.planned = plan
@@ -338,7 +339,11 @@ class RenamedColumns:
             return f"{count} rows lack a value in {old}, so the column may have been renamed already"
         logger.warning(  # the source may have these NULLs too
             "%s replaces %s in the table %s, leaving NULL in %d rows. If you had renamed the column by hand, %s",
-            *(old, new, table.name, count, READ_AGAIN),
+            old,
+            new,
+            table.name,
+            count,
+            READ_AGAIN,
         )
         return None
 

@@ -49,5 +49,7 @@ class TargetDefaults:
             logger.warning(
                 "captured rows of %s lack the column %s, so they get the target's default. In the source, the value "
                 "may be NULL instead. If no new snapshot follows, %s",
-                *(table.name, column, READ_AGAIN),
+                table.name,
+                column,
+                READ_AGAIN,
             )

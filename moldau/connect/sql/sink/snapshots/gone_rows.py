@@ -616,7 +616,12 @@ class GoneRows:
                 logger.warning(
                     "%s keeps the rows of %s that may be gone from the source: it needs all %d records of a "
                     "snapshot, and has %d. If the sink has already read all of %s, %s",
-                    *(self._connector, copy.table, progress.expected, progress.counted, copy.topic, _READ_AGAIN),
+                    self._connector,
+                    copy.table,
+                    progress.expected,
+                    progress.counted,
+                    copy.topic,
+                    _READ_AGAIN,
                 )
 
     def warn_of_rejected(self, records: Iterable[SinkRecord]) -> None:
@@ -626,7 +631,9 @@ class GoneRows:
             self._incomplete.add((snapshot, topic))
             logger.warning(
                 "%s skips a record of a snapshot in %s, so it cannot delete stale rows; fix the cause, and %s",
-                *(self._connector, topic, _READ_AGAIN),
+                self._connector,
+                topic,
+                _READ_AGAIN,
             )
 
 

@@ -110,7 +110,9 @@ def test_an_administrator_removes_members_of_both_kinds() -> None:
     old = ClassicConsumer(consumers)
     old.live()
     assert consumers.leave(("", "i"), old.member_id, "stranger", ("newer", "j")) == [
-        *(ErrorCode.NONE, ErrorCode.NONE),
-        *(ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.UNKNOWN_MEMBER_ID),
+        ErrorCode.NONE,
+        ErrorCode.NONE,
+        ErrorCode.UNKNOWN_MEMBER_ID,
+        ErrorCode.UNKNOWN_MEMBER_ID,
     ]
     assert [member.member_id for member in consumers.described().members] == ["newer"]
