@@ -304,7 +304,8 @@ def quiet_rounds(measure: Callable[[int], Round], scale: Scale) -> Iterator[tupl
     number = repeats = 0
     while number < scale.rounds + repeats:
         load = conditions.OtherLoad()
-        results, other_cores = measure(number), load.cores()
+        results = measure(number)
+        other_cores = load.cores()
         number += 1
         if other_cores >= conditions.QUIET_BELOW_CORES and repeats < scale.repeats_max:
             repeats += 1

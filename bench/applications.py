@@ -33,14 +33,19 @@ def steady(
     process: subprocess.Popen[bytes], done: Callable[[], int], records: int, warm_up: float = 0.2
 ) -> tuple[int, Usage]:
     """The records processed after the warm-up, and the resources that the process used for them."""
-    first, begun, cpu = 0, 0.0, 0.0
+    first = 0
+    begun = 0.0
+    cpu = 0.0
     deadline = time.monotonic() + PATIENCE_S
     while True:
-        number, now = done(), time.monotonic()
+        number = done()
+        now = time.monotonic()
         if number >= records:
             return number - first, Usage(now - begun, cpu_seconds(process.pid) - cpu)
         if not first and number >= records * warm_up:
-            first, begun, cpu = number, now, cpu_seconds(process.pid)
+            first = number
+            begun = now
+            cpu = cpu_seconds(process.pid)
         if process.poll() is not None or now > deadline:
             raise ClientFailed(f"{process.args!r} stopped at {number} of {records} records")
         time.sleep(0.02)

@@ -26,7 +26,8 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic
 from tests.support.wire.topic_admin import make_topic
 
-MEASURED, MOVED = Topic("measured"), "moved"
+MEASURED = Topic("measured")
+MOVED = "moved"
 PARTITIONS = 6
 VOLUME = 3  # times what the throttle allows in the measured time; two thirds of it move
 CONFIGS = {
@@ -68,7 +69,8 @@ class ProduceDuringMoves:
             shutil.rmtree(side.broker.directory, ignore_errors=True)
 
     def _measure(self, side: ClusterSide, scale: Scale) -> Measured:
-        seconds, bootstrap = 5 * scale.seconds, side.cluster.bootstrap
+        seconds = 5 * scale.seconds
+        bootstrap = side.cluster.bootstrap
         side.make_topic(MEASURED.name, 1, self.mode)
         make_topic(bootstrap, MOVED, PARTITIONS, side.broker.topic_configs(self.mode), [[1]] * PARTITIONS)
         volume = int(VOLUME * seconds * BalancerConfig().throttle_bytes_per_second)
@@ -107,7 +109,8 @@ class Planning:
         if side.name != "moldau":
             return Measured({}, Usage())
         costs = [planner.measure(name) for name in planner.CASES]
-        seconds, megabytes = max(cost.seconds for cost in costs), max(cost.megabytes for cost in costs)
+        seconds = max(cost.seconds for cost in costs)
+        megabytes = max(cost.megabytes for cost in costs)
         return Measured(dict(zip(self.figures, (seconds, megabytes), strict=True)), Usage(seconds, seconds))
 
 

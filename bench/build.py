@@ -18,7 +18,8 @@ def build() -> None:
     BUILT.mkdir(exist_ok=True)
     header = max((FOLDER / name).stat().st_mtime for name in HEADERS)
     for name in PROGRAMS:
-        source, program = FOLDER / f"{name}.c", BUILT / name
+        source = FOLDER / f"{name}.c"
+        program = BUILT / name
         if program.exists() and program.stat().st_mtime > max(source.stat().st_mtime, header):
             continue
         subprocess.run(["cc", *FLAGS, "-o", str(program), str(source), "-ldl", "-lssl", "-lcrypto"], check=True)

@@ -33,7 +33,9 @@ def echo_server(connections: int, seconds: float = SECONDS) -> Ceiling:
 
 def synced_appends(directory: Path, writers: int, seconds: float = SECONDS) -> Ceiling:
     """Records per second if each sync of a file covers one record of every writer."""
-    data, syncs, begun = bytes(_BATCH_BYTES * writers), 0, time.monotonic()
+    data = bytes(_BATCH_BYTES * writers)
+    syncs = 0
+    begun = time.monotonic()
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
         while (elapsed := time.monotonic() - begun) < seconds:
             file.write(data)
@@ -51,7 +53,9 @@ def loopback_copy(seconds: float = SECONDS) -> Ceiling:
             while time.monotonic() - begun < seconds:
                 sender.sendall(data)
 
-    room, total, begun = bytearray(_COPY_BYTES), 0, time.monotonic()
+    room = bytearray(_COPY_BYTES)
+    total = 0
+    begun = time.monotonic()
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         sending = pool.submit(send, listener.getsockname())
         with listener.accept()[0] as receiver:

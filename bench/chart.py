@@ -7,9 +7,14 @@ from collections.abc import Sequence
 from html import escape
 from typing import NamedTuple
 
-_WIDTH, _LEFT, _RIGHT, _TOP, _LINE = 760, 270, 730, 56, 20
+_WIDTH = 760
+_LEFT = 270
+_RIGHT = 730
+_TOP = 56
+_LINE = 20
 _TICKS = (0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100)
-_BLUE, _ORANGE = "#1f6feb", "#c2410c"
+_BLUE = "#1f6feb"
+_ORANGE = "#c2410c"
 
 
 class Bar(NamedTuple):
@@ -35,7 +40,8 @@ def chart(bars: Sequence[Bar]) -> str:
         lines.append(f'<path d="M{_x(tick):.0f} {_TOP}V{bottom}" stroke="{"#111827" if tick == 1 else "#e5e7eb"}"/>')
         lines.append(_text(_x(tick), _TOP - 8, f"{tick}x", "middle"))
     for number, bar in enumerate(bars):
-        y, end = _TOP + _LINE * (number + 0.5), _x(bar.advantage)
+        y = _TOP + _LINE * (number + 0.5)
+        end = _x(bar.advantage)
         lines.append(
             _text(_LEFT - 12, y + 4, bar.label, "end")
             + _stroke(_x(1), end, y, _ORANGE if bar.is_missed else _BLUE)

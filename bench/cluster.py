@@ -58,7 +58,8 @@ class ClusterSide(Side):
     def usage(self) -> Iterator[Usage]:
         """The combined usage of all nodes. A process that starts or exits meanwhile is not counted."""
         used = Usage()
-        start, before = time.monotonic(), self._cpu_seconds()
+        start = time.monotonic()
+        before = self._cpu_seconds()
         yield used
         used.seconds, after = time.monotonic() - start, self._cpu_seconds()
         used.cpu_seconds = sum(after[pid] - before[pid] for pid in before.keys() & after.keys())
@@ -87,7 +88,8 @@ class KafkaControlledSide(ClusterSide):
     def __init__(self, name: str, directory: Path) -> None:
         super().__init__(name, directory)
         controller = self._controller = ApacheKafka(directory / name / "controller")
-        controller.cluster_id, controller.features = CLUSTER_ID, SHARED_FEATURES
+        controller.cluster_id = CLUSTER_ID
+        controller.features = SHARED_FEATURES
         voters = {"controller.quorum.voters": f"{NODES + 1}@{controller.controller_address}"}
         listener = f"CONTROLLER://{controller.controller_address}"
         controller.configs |= voters | {

@@ -73,7 +73,8 @@ def produce(version: int) -> Callable[[], object]:
     topics = [TopicProduceData(name, topic_id, [PartitionProduceData(3, batch)])]
     body = codec.encoder(ProduceRequest, version)(ProduceRequest(None, -1, 30_000, topics))
     buffer, start, end = received(0, version, body)
-    decode, encode = codec.decoder(ProduceRequest, version), codec.encoder(ProduceResponse, version)
+    decode = codec.decoder(ProduceRequest, version)
+    encode = codec.encoder(ProduceResponse, version)
     flexible = APIS[0].flexible_response(version)
 
     header = HeaderReader()
@@ -100,7 +101,8 @@ def fetch(version: int) -> Callable[[], object]:
     wanted = [FetchPartition(index, 3, 1_000, partition_max_bytes=1 << 20) for index in range(PARTITIONS)]
     request = FetchRequest(max_wait_ms=500, min_bytes=1, topics=[FetchTopic(name, topic_id, wanted)])
     buffer, start, end = received(1, version, codec.encoder(FetchRequest, version)(request))
-    decode, encode = codec.decoder(FetchRequest, version), codec.chunk_encoder(FetchResponse, version)
+    decode = codec.decoder(FetchRequest, version)
+    encode = codec.chunk_encoder(FetchResponse, version)
     flexible = APIS[1].flexible_response(version)
     held = Slice(16_384)
 

@@ -38,7 +38,8 @@ class OtherLoad:
         return self.cpu_seconds() / (time.monotonic() - self._begun_s)
 
     def _ticks(self) -> int:
-        parents, ticks = {}, {}
+        parents = {}
+        ticks = {}
         for path in self._proc.glob("[0-9]*"):
             try:
                 fields = (path / "stat").read_text().rpartition(")")[2].split()

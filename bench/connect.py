@@ -68,7 +68,8 @@ class FileToTopic:
         self._workers[side.name] = self._start_worker(side)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        worker, topic = self._workers[side.name], f"{side.name}-{round_number}"
+        worker = self._workers[side.name]
+        topic = f"{side.name}-{round_number}"
         make_topic(self._broker.bootstrap, topic)
         config = {"connector.class": "FileStreamSource", "file": str(self._place / "access.log"), "topic": topic}
         settings = {"bootstrap.servers": self._broker.bootstrap, "group.id": "ends"}
@@ -92,7 +93,8 @@ class FileToTopic:
         self._stack.close()
 
     def _start_worker(self, side: Side) -> Worker:
-        url, text = f"http://127.0.0.1:{free_port()}", "org.apache.kafka.connect.storage.StringConverter"
+        url = f"http://127.0.0.1:{free_port()}"
+        text = "org.apache.kafka.connect.storage.StringConverter"
         settings = {
             "bootstrap.servers": self._broker.bootstrap,
             "listeners": url,
@@ -103,7 +105,8 @@ class FileToTopic:
             more = {"offset.storage.file.filename": str(self._place / "peer.offsets"), "producer.batch.size": "131072"}
             command, folder = foreign.command("kafka-connect", *_written(self._place, settings | more))
         else:
-            command, folder = list(_moldau_connect(self._place, settings)), ROOT
+            command = list(_moldau_connect(self._place, settings))
+            folder = ROOT
         process = self._stack.enter_context(running(command, self._place / f"{side.name}-worker.log", folder))
         worker = Worker(process, url)
 
@@ -140,7 +143,8 @@ class NginxToTopic:
                 file.writelines(_lines(_lines_of(scale) // 5))
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        place, topic = _place(side), f"nginx-{side.name}-{round_number}"
+        place = _place(side)
+        topic = f"nginx-{side.name}-{round_number}"
         path = place / "nginx.log"
         goal = _lines_of(scale) // (10 if side.name == "peer" else 5)  # the peer needs longer for each line
         with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:

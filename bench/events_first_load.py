@@ -48,7 +48,8 @@ def filler_batch(template: bytes, number: int) -> bytes:
 
 
 async def fill(events: int, address: str) -> dict[str, float]:
-    begun, template = time.monotonic(), filler_template()
+    begun = time.monotonic()
+    template = filler_template()
     batches = -(-events // (FILLER_STREAMS * FILLER_EVENTS * LOADED_EVENTS))  # between two events of a loaded stream
     async with Store(topic_of(events), [Changed], bootstrap_servers=address) as store:
         topic = AsyncTopic(Connection.build(address, "", timeout_s=60), store.topic)
@@ -71,7 +72,8 @@ async def fill(events: int, address: str) -> dict[str, float]:
 async def load(events: int, address: str, stream: int) -> dict[str, float]:
     decider = Decider(State, decide, evolve)
     async with Store(topic_of(events), [Changed], bootstrap_servers=address) as store:
-        begun, used = time.perf_counter(), time.process_time()
+        begun = time.perf_counter()
+        used = time.process_time()
         state, version = await store.load(decider, f"s{stream % LOADED_STREAMS}")
         found = {"ms": (time.perf_counter() - begun) * 1000, "cpu_ms": (time.process_time() - used) * 1000}
     assert state.count == version == LOADED_EVENTS

@@ -60,7 +60,8 @@ async def append(clients: int, seconds: float, address: str) -> dict[str, float]
                 done += PER_STREAM
             return done
 
-        begun, used = time.monotonic(), time.process_time()
+        begun = time.monotonic()
+        used = time.process_time()
         counts = await asyncio.gather(*map(client, range(clients)))
         return figures(sum(counts), begun, used)
 
@@ -75,7 +76,9 @@ async def rebuild(count: int, seconds: float, address: str) -> dict[str, float]:
                 events = [Changed(version + number, TEXT) for number in range(100)]
                 await store.append(f"s{stream}", events, id=f"s{stream}-{version}")
         await store.load(decider, "s0")  # connects
-        begun, used, done = time.monotonic(), time.process_time(), 0
+        begun = time.monotonic()
+        used = time.process_time()
+        done = 0
         while time.monotonic() < begun + seconds:
             state, _ = await store.load(decider, f"s{done % count}")
             assert state.count == EVENTS
@@ -122,7 +125,8 @@ def peer_append(clients: int, seconds: float, file: str) -> dict[str, float]:
                 app.save(aggregate)
             counts[number] += PER_STREAM
 
-    begun, used = time.monotonic(), time.process_time()
+    begun = time.monotonic()
+    used = time.process_time()
     threads = [Thread(target=client, args=(number,)) for number in range(clients)]
     for thread in threads:
         thread.start()
@@ -141,7 +145,9 @@ def peer_rebuild(count: int, seconds: float, file: str) -> dict[str, float]:
         app.save(aggregate)
         ids.append(aggregate.id)
     app.repository.get(ids[0])
-    begun, used, done = time.monotonic(), time.process_time(), 0
+    begun = time.monotonic()
+    used = time.process_time()
+    done = 0
     while time.monotonic() < begun + seconds:
         assert app.repository.get(ids[done % count]).count == EVENTS - 1
         done += 1

@@ -89,7 +89,8 @@ class Failover:
     own_brokers = False
 
     def __init__(self, role: str, fault: Fault, *, kafka_controlled: bool = False) -> None:
-        self._role, self._fault = role, fault
+        self._role = role
+        self._fault = fault
         self.name = f"{role}-{fault.name.lower()}-nodes-{NODES}" + "-kafka-controller" * kafka_controlled
         what = f"{role} {fault.value}, {NODES} nodes" + " under a controller of Apache Kafka" * kafka_controlled
         self.gap = Figure(f"{what}: time without acknowledgements", "s", "page-cache")
@@ -103,7 +104,8 @@ class Failover:
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         assert isinstance(side, ClusterSide)
-        nodes, topic = side.cluster.nodes, f"{self.name}-{round_number + 1}"
+        nodes = side.cluster.nodes
+        topic = f"{self.name}-{round_number + 1}"
         controller = side.cluster.active_controller()
         side.make_topic(topic, 1, "page-cache", first=controller % NODES + 1)
         leader = side.broker
@@ -126,7 +128,8 @@ class Failover:
         return Measured({self.gap: gap}, used)
 
     def _longest_gap(self, failing: BrokerProcess, others: Nodes[BrokerProcess], appender: Appender) -> float:
-        longest, last = 0.0, time.monotonic()
+        longest = 0.0
+        last = time.monotonic()
         self._fail(failing)
         if self._fault is not Fault.STOPPED:  # a stopped node serves until it has handed over leadership
             appender.connect_to(list(others.nodes.values()))
@@ -134,7 +137,8 @@ class Failover:
         while last < until:
             appender.append()
             now = time.monotonic()
-            longest, last = max(longest, now - last), now
+            longest = max(longest, now - last)
+            last = now
             if self._fault is Fault.STOPPED and failing.running:
                 until = now + SETTLE_S
         return longest

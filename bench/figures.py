@@ -75,7 +75,8 @@ class Rounds:
         limit = self.limit
         if limit is not None and self.moldau and median(self.moldau) >= limit:
             return False
-        ratio, target = self.ratio, self.target
+        ratio = self.ratio
+        target = self.target
         if target is None and limit is not None and self.moldau:
             return True
         if ratio is None or target is None:
@@ -144,7 +145,8 @@ def table(rows: Sequence[Rounds]) -> str:
 def table_row(result: Mapping[str, object]) -> tuple[str, ...]:
     cores = result["cores"]
     assert isinstance(cores, dict)
-    target, better = result["target"], result["better"]
+    target = result["target"]
+    better = result["better"]
     bound = "" if target is None else f"{'>=' if better == 'higher' else '<='} {target}"
     if result["limit"] is not None:
         bound = f"{bound} < {result['limit']} {result['unit']}".lstrip()

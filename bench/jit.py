@@ -33,7 +33,8 @@ def warm_up(pids: Sequence[int], load: Callable[[int], object]) -> float:
     """Run `load(0)`, `load(1)`, ... and return the cores that the compilers used during the last run."""
     cores = 0.0
     for number in range(ROUNDS_MAX):
-        started, before = time.monotonic(), compiler_seconds(pids)
+        started = time.monotonic()
+        before = compiler_seconds(pids)
         load(number)
         cores = (compiler_seconds(pids) - before) / (time.monotonic() - started)
         if cores < WARM_BELOW_CORES:

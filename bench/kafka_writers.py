@@ -43,7 +43,8 @@ class _WithoutTurns(QueuedTransactions):
 
 def _use_variant(log: TopicLog, variant: str) -> None:
     kafka = log._kafka_streams()
-    topic, queue = kafka._transactions._topic, kafka._queue
+    topic = kafka._transactions._topic
+    queue = kafka._queue
     transactions = kafka._transactions = _WithoutTurns(log.connection, topic, queue, None)
     if variant == "fenced":
         transactions._producer = TransactionalProducer(log.connection, topic, topic.name, queue.timeout_ms)
@@ -59,7 +60,8 @@ async def _client(address: str, topic: str, variant: str, writers: int, seconds:
     await log.append(uuid.uuid4().hex, [EVENT], 0, "")
     print(flush=True)
     await asyncio.to_thread(sys.stdin.readline)
-    deadline, latencies = time.monotonic() + seconds, list[float]()
+    deadline = time.monotonic() + seconds
+    latencies = list[float]()
 
     async def write(stream: str) -> None:
         version = 0
@@ -98,7 +100,8 @@ def _measure(address: str, variant: str, processes: int, writers: int, seconds: 
 
 async def _first_load(address: str) -> str:
     connection = Connection.build(address, "", timeout_s=60)
-    writer, reader = TopicLog(connection, "loaded"), TopicLog(connection, "loaded")
+    writer = TopicLog(connection, "loaded")
+    reader = TopicLog(connection, "loaded")
     await writer.open()
     await asyncio.gather(*(writer.append(f"s{n}", [EVENT] * 100, 0, "id") for n in range(LOADED_EVENTS // 100)))
     await writer.close()

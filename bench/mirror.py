@@ -82,7 +82,8 @@ class MirrorCatchUp:
     own_brokers = True
 
     def __init__(self, name: str, mode: str) -> None:
-        self.name, self._mode = name, mode
+        self.name = name
+        self._mode = mode
         self.rates: dict[str, Figure] = {}
         self.cpu: dict[str, Figure] = {}
         for topic in COMPRESSION:
@@ -160,7 +161,8 @@ class MirrorCatchUp:
     def _copy_with_mirror_maker(self, side: Side, topic: str, round_number: int) -> Usage:
         """Copy a topic with a new connector. Return what the worker and the target broker used per GB."""
         self._connectors += 1
-        name, target = f"run{self._connectors}", side.broker.bootstrap
+        name = f"run{self._connectors}"
+        target = side.broker.bootstrap
         copy = f"{name}.{topic}"
         side.make_topic(copy, PARTITIONS, self._mode)
         settings = {

@@ -17,8 +17,11 @@ from typing import NamedTuple
 from moldau.core.placement.model import Broker, BrokerState, Partition
 from moldau.core.placement.planner import plan
 
-BROKERS, FACTOR, REPLICAS = 100, 3, 200_000
-SECONDS_MAX, MEGABYTES_MAX = 10, 500
+BROKERS = 100
+FACTOR = 3
+REPLICAS = 200_000
+SECONDS_MAX = 10
+MEGABYTES_MAX = 500
 
 
 class Case(NamedTuple):
@@ -48,7 +51,8 @@ def cluster(case: Case) -> tuple[list[Broker], list[Partition]]:
     random = Random(1)
     racks = [list(range(rack, case.filled, FACTOR)) for rack in range(FACTOR)]
     used = dict.fromkeys(range(BROKERS), 0)
-    partitions, scale = [], 0.0
+    partitions = []
+    scale = 0.0
     for number in range(REPLICAS // FACTOR + 1):
         topic, index = divmod(number, case.topic_partitions)
         scale = scale if index else random.lognormvariate(18, 1.5)

@@ -84,7 +84,8 @@ async def ours(style: str, deposits: int, url: str, address: str) -> dict[str, f
 
     from moldau.eventstore import Store
 
-    view, engine = our_view(style, url), create_engine(url.replace("postgresql:", "postgresql+psycopg:"))
+    view = our_view(style, url)
+    engine = create_engine(url.replace("postgresql:", "postgresql+psycopg:"))
     if url.startswith("sqlite"):
         with engine.begin() as database:
             database.exec_driver_sql("PRAGMA journal_mode = WAL")
@@ -136,7 +137,8 @@ def peer(deposits: int, url: str) -> dict[str, float]:
         app.save(account)
         with view.datastore.transaction(commit=True) as cursor:
             cursor.execute(insert, (str(account.id),))
-    start, topics = 1, [f"{__name__}:{Account.__qualname__}.Deposited"]
+    start = 1
+    topics = [f"{__name__}:{Account.__qualname__}.Deposited"]
     with timed(deposits * ACCOUNTS) as figures:
         while page := app.recorder.select_notifications(start, 500, topics=topics):
             for notification in page:
@@ -155,7 +157,8 @@ def peer(deposits: int, url: str) -> dict[str, float]:
 @contextmanager
 def timed(events: int) -> Iterator[dict[str, float]]:
     figures: dict[str, float] = {}
-    begun, used = time.monotonic(), time.process_time()
+    begun = time.monotonic()
+    used = time.process_time()
     yield figures
     figures["seconds"], figures["cpu_seconds"] = time.monotonic() - begun, time.process_time() - used
     figures["rate"] = events / figures["seconds"]
@@ -213,7 +216,8 @@ class Projected:
 
 def projection_rows() -> list[Row]:
     def row(database: str, style: str, handler: str) -> Projected:
-        label, against = f"projection into {database}, {handler}", f"eventsourcing on {database}"
+        label = f"projection into {database}, {handler}"
+        against = f"eventsourcing on {database}"
         figure = Figure(label, "events/s", "synced", Better.HIGHER, against)
         return Projected(f"projection-{database.lower()}-{style}", database, style, figure)
 

@@ -33,7 +33,8 @@ class PythonConsume:
     cpu: Figure = field(init=False)
 
     def __post_init__(self) -> None:
-        what, self.name = "bulk consume in Python", "bulk-consume-python"
+        what = "bulk consume in Python"
+        self.name = "bulk-consume-python"
         if self.backoff_ms is not None:
             what += f", back-off of {self.backoff_ms} ms"
             self.name += f"-backoff-{self.backoff_ms}"
@@ -63,7 +64,8 @@ def consume(settings: dict[str, str], topic: str, records: int) -> tuple[int, fl
     consumer = Consumer({**settings, "group.id": uuid.uuid4().hex, "auto.offset.reset": "earliest"})
     try:
         consumer.subscribe([topic])
-        size, began = 0, 0.0
+        size = 0
+        began = 0.0
         for _ in range(records):
             message = consumer.poll(SILENCE_MAX_S)
             if message is None or message.error():

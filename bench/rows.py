@@ -237,7 +237,8 @@ class BulkProduce:
         what, self.name = over(
             self.over, f"bulk produce, {size_label(self.size)} records", f"bulk-produce-{self.size}-{self.mode}"
         )
-        what, self.name = what + ", idempotent" * self.idempotent, self.name + "-idempotent" * self.idempotent
+        what = what + ", idempotent" * self.idempotent
+        self.name = self.name + "-idempotent" * self.idempotent
         what, self.name = on_nodes(self.nodes, what, self.name)
         self.rate, self.cpu = of_volume(what, self.mode)
         self.memory = Figure(f"{what}: memory", "MB", self.mode)

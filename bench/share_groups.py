@@ -57,7 +57,8 @@ class ShareConsume:
         set_topic_mode(side, SHARE_STATE, self.mode)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        group, address = new_name(), {"host": side.broker.host, "port": side.broker.port}
+        group = new_name()
+        address = {"host": side.broker.host, "port": side.broker.port}
         with Wire(side.broker.host, side.broker.port) as wire:
             topic = wait_for_topic(wire, self.name)
             call(wire, FindCoordinatorRequest(coordinator_keys=[group]))

@@ -27,7 +27,8 @@ class TwoBrokers:
     own_brokers = True
 
     def __init__(self) -> None:
-        what, peer = f"small produce, {CONNECTIONS} connections, two brokers side by side", "one Moldau broker"
+        what = f"small produce, {CONNECTIONS} connections, two brokers side by side"
+        peer = "one Moldau broker"
         self.rate = Figure(f"{what}: rate", "requests/s", "page-cache", Better.HIGHER, against=peer)
         self.cpu = Figure(f"{what}: broker CPU per request", "us", "page-cache", against=peer)
 

@@ -103,7 +103,8 @@ class Side:
     def usage(self) -> Iterator[Usage]:
         """What the broker uses while the block runs."""
         used = Usage()
-        start, cpu = time.monotonic(), self.broker.cpu_seconds()
+        start = time.monotonic()
+        cpu = self.broker.cpu_seconds()
         yield used
         used.seconds, used.cpu_seconds = time.monotonic() - start, self.broker.cpu_seconds() - cpu
 

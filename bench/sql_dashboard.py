@@ -34,8 +34,11 @@ from tests.support.wire.topic_admin import make_topic
 PEER = "PostgreSQL on a table"
 QUERY = "SELECT region, count(*), sum(cents) FROM sales GROUP BY region ORDER BY region"
 
-_ROWS, _REGIONS, _PARTITIONS = 100_000, 10, 4
-_CHANGED_ROWS, _CHANGE_INTERVAL_S = 50, 0.05
+_ROWS = 100_000
+_REGIONS = 10
+_PARTITIONS = 4
+_CHANGED_ROWS = 50
+_CHANGE_INTERVAL_S = 0.05
 _PAUSES_S = 0.1, 0.2  # the pause varies, so that queries meet all phases of the program's commits
 _PATIENCE_S = 90
 _COLUMNS = "(id BIGINT PRIMARY KEY, region TEXT, cents BIGINT)"
@@ -155,7 +158,8 @@ class SqlDashboard:
         """Start a broker, the view's program and the PostgreSQL port."""
         bootstrap = self._stack.enter_context(MoldauBroker(place, {"moldau.durability": "page-cache"})).bootstrap
         make_topic(bootstrap, "orders", _PARTITIONS)
-        program, address = place / "shop.sql", f"127.0.0.1:{free_port()}"
+        program = place / "shop.sql"
+        address = f"127.0.0.1:{free_port()}"
         program.write_text(_PROGRAM)
         for arguments in (["streams", "run", str(program)], ["sql", "--listen", address]):
             command = [sys.executable, "-m", "moldau", *arguments, "-b", bootstrap]

@@ -63,13 +63,15 @@ class SqlScan:
             return self._run(["-m", "moldau", "sql", "-b", broker.bootstrap, "--output", "json", QUERY], scale)
 
     def _run(self, arguments: list[str], scale: Scale) -> Measured:
-        started, peak_kb = time.monotonic(), 0
+        started = time.monotonic()
+        peak_kb = 0
         with subprocess.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True) as process:
             while process.poll() is None:
                 with suppress(OSError, IndexError):  # it has just ended
                     peak_kb = int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0])
                 time.sleep(0.02)
-            seconds, output = time.monotonic() - started, process.communicate()[0]
+            seconds = time.monotonic() - started
+            output = process.communicate()[0]
         if process.returncode or sum(map(int, re.findall(r'"n": ?(\d+)', output))) != _count(scale):
             raise ClientFailed(f"the query has not counted {_count(scale):,} records: {output}")
         return Measured(dict(zip(self.figures, (seconds, peak_kb * 1024 / 1e6), strict=True)), Usage(seconds, 0.0))

@@ -102,7 +102,8 @@ class Nexmark(PeerRow):
 
     def __init__(self) -> None:
         super().__init__()
-        what, peer = "Nexmark over JSON, exactly once", f"Flink SQL {installation.FLINK_VERSION}"
+        what = "Nexmark over JSON, exactly once"
+        peer = f"Flink SQL {installation.FLINK_VERSION}"
         self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, peer) for query in INPUTS}
         self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, peer)
         self._is_rising = False
@@ -134,7 +135,8 @@ class Nexmark(PeerRow):
         return installation.flink_command() if side.name == "peer" else _MOLDAU
 
     def _warm_up_run(self, side: Side, query: str) -> float:
-        seconds, compilers = self._run(side, query).cpu_seconds, self._processes[side.name].compiler_share
+        seconds = self._run(side, query).cpu_seconds
+        compilers = self._processes[side.name].compiler_share
         print(f"{self.name}: {query} of {side.name}: {seconds:.2f} CPU s, compilers {compilers:.0%}", file=sys.stderr)
         return seconds
 
@@ -170,7 +172,8 @@ class SqlNexmark(Nexmark):
 
     def __init__(self) -> None:
         super().__init__()
-        what, peer = "Nexmark in SQL", "Moldau's DSL"
+        what = "Nexmark in SQL"
+        peer = "Moldau's DSL"
         self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, peer) for query in INPUTS}
         self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, peer)
 
@@ -188,14 +191,13 @@ class Processor(PeerRow):
     """A Python function with state for each bidder, in Moldau or in Quix Streams."""
 
     name = "streams-process"
-    job, topic = "highest-bids", "bids-by-bidder"
+    job = "highest-bids"
+    topic = "bids-by-bidder"
 
     def __init__(self) -> None:
         super().__init__()
-        what, peer = (
-            "a Python processor with state over JSON, exactly once",
-            f"Quix Streams {installation.QUIX_VERSION}",
-        )
+        what = "a Python processor with state over JSON, exactly once"
+        peer = f"Quix Streams {installation.QUIX_VERSION}"
         self.rate = Figure(f"{what}: bids", UNIT, "synced", Better.HIGHER, peer)
 
     @property
@@ -233,7 +235,8 @@ def warm_up(
     jobs: Iterable[str], run: Callable[[str], float], limit_s: float, clock: Callable[[], float] = time.monotonic
 ) -> list[str]:
     """Run the jobs in turn, each until its CPU time stops falling. Returns those for which the time was too short."""
-    deadline_s, rising = clock() + limit_s, {job: list[float]() for job in jobs}
+    deadline_s = clock() + limit_s
+    rising = {job: list[float]() for job in jobs}
     while True:
         for job, seconds in list(rising.items()):
             seconds.append(run(job))

@@ -42,7 +42,8 @@ class TwoProcesses:
 
     def __init__(self, name: str, queries: Iterable[str]) -> None:
         self.name = name
-        what, peer = "Nexmark with two processes", "one Moldau process"
+        what = "Nexmark with two processes"
+        peer = "one Moldau process"
         self.rates = {job: Figure(f"{what}: {job}", "events/s", "synced", Better.HIGHER, peer) for job in queries}
         self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, peer)
         self._stack = ExitStack()
@@ -77,7 +78,8 @@ class TwoProcesses:
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         processes = PROCESSES if side.name == "moldau" else 1
-        rates, total = {}, Usage()
+        rates = {}
+        total = Usage()
         for query, figure in self.rates.items():
             events, used = self._run(query, processes)
             rates[figure] = events / used.seconds
@@ -96,7 +98,8 @@ class TwoProcesses:
 
     def _run(self, query: str, processes: int) -> tuple[int, Usage]:
         """Raises ClientFailed if the results are wrong."""
-        application, bootstrap = f"{query}-{next(self._numbers)}", self._broker.bootstrap
+        application = f"{query}-{next(self._numbers)}"
+        bootstrap = self._broker.bootstrap
         command = [
             "env",
             f"NEXMARK_QUERY={query}",
@@ -155,11 +158,15 @@ def _watch(
 
     while len({each.partition for each in started}) < PROCESSES and is_running():
         started = [each for each in consumer.committed(inputs, PATIENCE_S) if each.offset > 0]
-    begun, busy, end, used = time.monotonic(), _busy_seconds(), 0, Usage()
+    begun = time.monotonic()
+    busy = _busy_seconds()
+    end = 0
+    used = Usage()
     check_start()
     while is_running():
         if (newest := consumer.get_watermark_offsets(TopicPartition(query, 0), PATIENCE_S)[1]) != end:
-            end, used = newest, Usage(time.monotonic() - begun, _busy_seconds() - busy)
+            end = newest
+            used = Usage(time.monotonic() - begun, _busy_seconds() - busy)
     return sum(each.offset for each in started), used
 
 

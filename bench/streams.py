@@ -86,7 +86,8 @@ class StreamsCount:
             state = str(broker.directory / "state")
             command, place = foreign.command("java-exactly-once/view-counts", broker.bootstrap, side.name, state)
         else:
-            command, place = [sys.executable, "-m", "bench.view_counts", broker.bootstrap, side.name], ROOT
+            command = [sys.executable, "-m", "bench.view_counts", broker.bootstrap, side.name]
+            place = ROOT
         program = running(command, broker.directory / "program.log", place)
         self.programs[side.name] = CountProgram(broker.bootstrap, self._stack.enter_context(program))
         self.measure(side, scale, -1)
@@ -114,7 +115,8 @@ class AvroCount:
     own_brokers = True
 
     def __init__(self) -> None:
-        what, peer = "10 s windows counted over Avro, exactly once", "the same Moldau program over JSON"
+        what = "10 s windows counted over Avro, exactly once"
+        peer = "the same Moldau program over JSON"
         self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, peer)
         self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", against=peer)
 

@@ -52,7 +52,9 @@ class SyslogToTopic:
                 file.writelines(map(_message, range(_messages_of(scale))))
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        place, topic, port = _place(side), f"{side.name}-{round_number}", free_port()
+        place = _place(side)
+        topic = f"{side.name}-{round_number}"
+        port = free_port()
         with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
             make_topic(broker.bootstrap, topic)
             receiver: AbstractContextManager[subprocess.Popen[bytes]]
@@ -93,7 +95,8 @@ def _message(number: int) -> str:
 
 
 def _worker(place: Path, bootstrap: str, topic: str, port: int) -> list[str]:
-    worker, connector = place / "worker.properties", place / "connector.json"
+    worker = place / "worker.properties"
+    connector = place / "connector.json"
     worker.write_text(f"bootstrap.servers={bootstrap}\nlisteners=http://127.0.0.1:{free_port()}\n")
     config = {"connector.class": "SyslogSource", "listeners": f"tcp://127.0.0.1:{port}", "topic": topic}
     connector.write_text(json.dumps({"name": topic, "config": config}))

@@ -180,7 +180,8 @@ def _flooding(site: Site) -> Iterator[None]:
 def latencies_ms(wire: Wire, topic: Topic, seconds: float) -> list[float]:
     """Sorted."""
     request = produce_request(topic, batches.build([bytes(100)]))
-    began, latencies = time.perf_counter(), []
+    began = time.perf_counter()
+    latencies = []
     for number in range(int(seconds / INTERVAL_S)):
         due = began + number * INTERVAL_S
         time.sleep(max(0.0, due - time.perf_counter()))
@@ -219,7 +220,8 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
         latencies_ms(wire, topic, min(WARM_UP_S, seconds))
         quiet = quiet_p99(wire, topic, seconds)
         with _flooding(site):
-            cpu_s, began = broker.cpu_seconds(), time.perf_counter()
+            cpu_s = broker.cpu_seconds()
+            began = time.perf_counter()
             flooded = latencies_ms(wire, topic, seconds)
             cores = (broker.cpu_seconds() - cpu_s) / (time.perf_counter() - began)
             usage = tenants.describe_tenant(site.root, "red").usage

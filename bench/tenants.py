@@ -101,7 +101,8 @@ TENANT = Comparison("tenant", "a tenant's", WITHOUT_TENANTS, secured)
 
 @contextmanager
 def secured_broker(side: Side, settings: dict[str, str], *, has_tenant: bool) -> Iterator[Secured]:
-    broker, port = MoldauBroker(side.broker.directory / "secured", _SETTINGS | settings), free_port()
+    broker = MoldauBroker(side.broker.directory / "secured", _SETTINGS | settings)
+    port = free_port()
     broker.more_listeners.append(f"SASL_PLAINTEXT://{broker.host}:{port}")
     try:
         with broker:
@@ -120,7 +121,9 @@ def secured_broker(side: Side, settings: dict[str, str], *, has_tenant: bool) ->
 
 @contextmanager
 def _usage(broker: MoldauBroker) -> Iterator[Usage]:
-    used, start, cpu = Usage(), time.monotonic(), broker.cpu_seconds()
+    used = Usage()
+    start = time.monotonic()
+    cpu = broker.cpu_seconds()
     yield used
     used.seconds, used.cpu_seconds = time.monotonic() - start, broker.cpu_seconds() - cpu
 
@@ -194,7 +197,8 @@ class SecuredRequests:
         with self.comparison.start(side) as site, site.login() as wire:
             request = self.request(site.topic)
             response = APIS[schema_of(type(request)).key].response
-            answer, places = wire.call(request, response, self.version), error_fields(response)
+            answer = wire.call(request, response, self.version)
+            places = error_fields(response)
             if places is not None and any(places.codes(answer)):
                 raise ClientFailed(f"{self.api} failed: {answer}")
             payload = frame(request, self.version, 0)
@@ -205,7 +209,8 @@ class SecuredRequests:
 
 
 def _repeat(wire: Wire, payload: bytes, seconds: float) -> int:
-    count, end = 0, time.monotonic() + seconds
+    count = 0
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         wire.send_frame(payload)
         wire.receive_frame()

@@ -41,7 +41,8 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import EARLIEST_LOCAL, LATEST_TIERED, TieredTopic
 
 PLAIN_DOWNLOAD = "a plain download"
-MEASURED, ARCHIVE = Topic("measured"), "archive"
+MEASURED = Topic("measured")
+ARCHIVE = "archive"
 RECORD_BYTES = 1024
 SEGMENTS = 8  # of each partition of the archive
 PATIENCE_S = 300
@@ -109,7 +110,8 @@ class ProduceDuringUploads:
             wait_until(lambda: (archive.offset(LATEST_TIERED) or 0) > 0, "a segment is uploaded", timeout_s=PATIENCE_S)
             latencies: list[float] = []
             first = uploaded = archive.offset(LATEST_TIERED) or 0
-            deadline_s, cpu_before = time.monotonic() + PATIENCE_S, _children_cpu_seconds(side.broker)
+            deadline_s = time.monotonic() + PATIENCE_S
+            cpu_before = _children_cpu_seconds(side.broker)
             with side.usage() as used:
                 while uploaded < records * (SEGMENTS - 1.5) / SEGMENTS:  # so the last closed segment is still to come
                     if time.monotonic() > deadline_s:
@@ -119,7 +121,8 @@ class ProduceDuringUploads:
             cpu = _children_cpu_seconds(side.broker) - cpu_before
         if not latencies:
             raise ClientFailed("the upload ended before the measurement")
-        size, busy = (uploaded - first) * RECORD_BYTES, p99(sorted(latencies))
+        size = (uploaded - first) * RECORD_BYTES
+        busy = p99(sorted(latencies))
         values = (quiet, busy, busy / quiet, size / 1e6 / used.seconds, cpu / size * GB)
         return Measured(dict(zip(self.figures, values, strict=True)), used)
 
@@ -198,11 +201,14 @@ class ColdRead:
         return Measured({self.rate: answer["mb_per_second"], self.cpu: cpu}, used)
 
     def _download(self) -> Measured:
-        client, threads = client_for(self._endpoint), RemoteConfig().reader_threads
+        client = client_for(self._endpoint)
+        threads = RemoteConfig().reader_threads
         keys = [entry["path"] for page in client.list() for entry in page if entry["path"].endswith(".log")]
         with ThreadPoolExecutor(threads) as pool:
             list(pool.map(client.head, keys[:1] * threads))
-            begun_s, cpu_before, store_before = time.monotonic(), time.process_time(), self._server.cpu_seconds()
+            begun_s = time.monotonic()
+            cpu_before = time.process_time()
+            store_before = self._server.cpu_seconds()
             size = sum(pool.map(lambda key: len(client.get(key).bytes()), keys))
             used = Usage(time.monotonic() - begun_s, time.process_time() - cpu_before)
         self._unavoidable_s["download"] = (used.cpu_seconds + self._server.cpu_seconds() - store_before) / size * GB
@@ -260,10 +266,13 @@ class SegmentMemory:
 
 
 def _with_segments(manifest: Manifest, count: int) -> Manifest:
-    records, now_ms, topic_id = GIB // RECORD_BYTES, int(time.time() * 1000), uuid_text(os.urandom(16))
+    records = GIB // RECORD_BYTES
+    now_ms = int(time.time() * 1000)
+    topic_id = uuid_text(os.urandom(16))
 
     def segment(offset: int) -> RemoteSegment:
-        name, key = segment_name(offset, manifest.generation, 0, os.urandom(4)), b64encode(os.urandom(60)).decode()
+        name = segment_name(offset, manifest.generation, 0, os.urandom(4))
+        key = b64encode(os.urandom(60)).decode()
         checksum = 2**32 - 1
         return RemoteSegment(
             name, offset, offset + records, GIB, now_ms, now_ms, checksum, checksum, topic_id, f"key-1:{key}"

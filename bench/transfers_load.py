@@ -22,7 +22,9 @@ from typing import Any
 import msgspec
 import uvloop
 
-ACCOUNTS, WRITERS, OPENING_BALANCE = 1_000, 32, 1_000_000
+ACCOUNTS = 1_000
+WRITERS = 32
+OPENING_BALANCE = 1_000_000
 WARM_UP = 80  # transfers of each writer that are not measured: nearly every account is then cached
 
 
@@ -56,7 +58,8 @@ async def transfers(seconds: float, address: str) -> dict[str, float]:
         await tx.handle(accounts, payee, 5)
 
     async def writer(number: int) -> int:
-        random, done = Random(str(number)), 0
+        random = Random(str(number))
+        done = 0
         while goes_on(number, done, end):
             await store.atomically(partial(transfer, *random.sample(names, 2)), id=f"transfer-{number}-{done}")
             done += 1
@@ -69,7 +72,8 @@ async def transfers(seconds: float, address: str) -> dict[str, float]:
         await asyncio.gather(*(store.append(name, [Booked(OPENING_BALANCE)], expected=0) for name in names))
         end = 0.0
         warm = sum(await asyncio.gather(*map(writer, range(-WRITERS, 0))))
-        begun, used = time.monotonic(), time.process_time()
+        begun = time.monotonic()
+        used = time.process_time()
         end = begun + seconds
         done = sum(await asyncio.gather(*map(writer, range(WRITERS))))
         found = figures(done, begun, used)
@@ -111,7 +115,8 @@ def peer_transfers(seconds: float, port: str) -> dict[str, float]:
     ids = [account.id for account in opened]
 
     def writer(number: int) -> int:
-        random, done = Random(str(number)), 0
+        random = Random(str(number))
+        done = 0
         while goes_on(number, done, end):
             pair = random.sample(ids, 2)
             while True:
@@ -129,7 +134,8 @@ def peer_transfers(seconds: float, port: str) -> dict[str, float]:
     with ThreadPoolExecutor(WRITERS) as threads:
         end = 0.0
         list(threads.map(writer, range(-WRITERS, 0)))
-        begun, used = time.monotonic(), time.process_time()
+        begun = time.monotonic()
+        used = time.process_time()
         end = begun + seconds
         found = figures(sum(threads.map(writer, range(WRITERS))), begun, used)
     assert sum(app.repository.get(id).balance for id in ids) == ACCOUNTS * OPENING_BALANCE

@@ -59,7 +59,8 @@ class Transforms:
                 file.writelines(map(_with_personal_data, _lines(_lines_of(scale)), count()))
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        place, topic = _place(side), f"{self.name}-{side.name}-{round_number}"
+        place = _place(side)
+        topic = f"{self.name}-{side.name}-{round_number}"
         connector = {
             "name": topic,
             "connector.class": "FileStreamSource",

@@ -21,7 +21,8 @@ from bench.views.running import command, warm_view
 from bench.views.workload import Phase, Workload
 from moldau.core.protocol.batch import Record, build_batch
 
-DICTIONARY_WORDS, WORD_LETTERS = 5_000, 7
+DICTIONARY_WORDS = 5_000
+WORD_LETTERS = 7
 BATCH_RECORDS = 10_000  # as in librdkafka
 WARM_UP_BATCHES = 10
 
@@ -52,7 +53,8 @@ class WordCount:
 
 def generate(batches: int) -> Workload:
     """Return a warm-up and a backlog of this many batches. The backlog repeats the batches of the warm-up."""
-    chance, counts = random.Random(0), Counter[str]()
+    chance = random.Random(0)
+    counts = Counter[str]()
     dictionary = ["".join(chance.choices(ascii_lowercase, k=WORD_LETTERS)) for _ in range(DICTIONARY_WORDS)]
     texts = [chance.choices(dictionary, k=BATCH_RECORDS) for _ in range(WARM_UP_BATCHES)]
     encoded = [("words", _batch(words)) for words in texts]

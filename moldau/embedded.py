@@ -157,7 +157,8 @@ class Broker:
 
         Calling it twice is safe.
         """
-        server, self._server = self._server, None
+        server = self._server
+        self._server = None
         if server is None:
             return True
         try:
@@ -197,7 +198,8 @@ class Broker:
 
     async def _remove(self) -> None:
         """Remove an ephemeral broker's directory, in a thread because it may hold many files."""
-        temporary, self._temporary = self._temporary, None
+        temporary = self._temporary
+        self._temporary = None
         if temporary is not None:
             await asyncio.to_thread(temporary.cleanup)
 

@@ -77,7 +77,8 @@ def public_api():
     """The docstring and the problems of each public object, by its package and name."""
     api = {}
     for value in public_objects():
-        package, docstring = ".".join(value.__module__.split(".")[:2]), inspect.cleandoc(value.__doc__ or "")
+        package = ".".join(value.__module__.split(".")[:2])
+        docstring = inspect.cleandoc(value.__doc__ or "")
         if is_fixture(value):
             api[package, value.__name__] = docstring, summary_problems(docstring)
         elif inspect.isclass(value):

@@ -230,7 +230,8 @@ def run_job(job: Job, slots: SimpleQueue[str]) -> Outcome:
     """Run a job in a free slot, which gives it ports of its own."""
     if interrupted.is_set():
         return Outcome(job, NO_TESTS, "", 0)
-    slot, started = slots.get(), time.monotonic()
+    slot = slots.get()
+    started = time.monotonic()
     try:
         # A file instead of a pipe, which a process that a test leaves behind would keep open.
         with tempfile.TemporaryFile("w+", errors="replace") as output:

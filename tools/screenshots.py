@@ -111,7 +111,8 @@ def take(tab: Tab, address: str, path: str, name: str) -> None:
 def take_map() -> None:
     """Write log lines, read them in one more group, and take the map at twice the resolution."""
     with tempfile.TemporaryDirectory() as folder, Chromium() as chromium, chromium.tab(MAP) as tab:
-        log, chance = Path(folder) / "app.log", random.Random(7)
+        log = Path(folder) / "app.log"
+        chance = random.Random(7)
         settings: dict[str, str | None] = {"connectors.log-files.file": str(log), "topics.log-events.partitions": "3"}
         settings |= {f"{part}.listener": "127.0.0.1:0" for part in ("broker", "registry", "connect", "console", "sql")}
         with moldau_up(ROOT / "examples" / "log_pipeline", Path(folder) / "data", settings=settings) as platform:

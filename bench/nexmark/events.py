@@ -16,10 +16,12 @@ from numpy.typing import NDArray
 BEGIN_MS = 1_700_000_000_000
 PER_SECOND = 10_000  # events per second of event time
 
-_ROUND, _AUCTIONS_PER_ROUND = 50, 3
+_ROUND = 50
+_AUCTIONS_PER_ROUND = 3
 _FIRST_ID = 1_000
 _HOT_FOR = 100  # ids
-_ACTIVE_PERSONS, _OPEN_AUCTIONS = 1_000, 100
+_ACTIVE_PERSONS = 1_000
+_OPEN_AUCTIONS = 100
 _LEAD = 10  # ids that are referred to before they exist
 _CHANNELS = 10_000
 _HOT_CHANNELS = ("Google", "Facebook", "Baidu", "Apple")
@@ -48,7 +50,8 @@ def generate(
     numbers = np.arange(events, dtype=np.int64)
     times = begin_ms + (numbers * 1000 / per_second).astype(np.int64)
     place = numbers % _ROUND
-    is_person, is_bid = place == 0, place > _AUCTIONS_PER_ROUND
+    is_person = place == 0
+    is_bid = place > _AUCTIONS_PER_ROUND
     is_auction = ~is_person & ~is_bid
     open_ms = int(_OPEN_AUCTIONS * _ROUND / _AUCTIONS_PER_ROUND * 1000 / per_second)
     topics = {
@@ -134,7 +137,8 @@ def _auctions(random: _Random, rounds: Integers, times: Integers, open_ms: int) 
 
 
 def _bids(random: _Random, rounds: Integers, times: Integers) -> pl.DataFrame:
-    size, hot = len(times), len(_HOT_CHANNELS)
+    size = len(times)
+    hot = len(_HOT_CHANNELS)
     channels = [*_HOT_CHANNELS, *(f"channel-{number}" for number in range(_CHANNELS))]
     folders = [random.words(3, 5, len(channels)) for _ in range(3)]
     urls = [

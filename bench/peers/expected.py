@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 import polars as pl
 
 Topics = Mapping[str, pl.DataFrame]
-WINDOW_MS, HOP_MS = 10_000, 2_000
+WINDOW_MS = 10_000
+HOP_MS = 2_000
 _AT = pl.col("at")
 _WINDOW = (_AT // WINDOW_MS * WINDOW_MS).alias("window_start")
 

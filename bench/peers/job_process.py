@@ -48,7 +48,8 @@ class JobProcess:
 
     def _await(self, line: bytes) -> tuple[float, float, float]:
         """The time, the CPU time and the compilers' part of it, when the process prints this line."""
-        output, pid = self._process.stdout, self._process.pid
+        output = self._process.stdout
+        pid = self._process.pid
         assert output is not None
         while select.select([output], [], [], PATIENCE_S)[0] and (printed := output.readline()):
             if printed == line:

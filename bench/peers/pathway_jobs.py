@@ -181,7 +181,8 @@ def main(bootstrap: str, query: str, tables_json: str) -> None:
     # Pathway sends telemetry only with a license key or a monitoring server, which the environment could set.
     pw.set_license_key(None)
     pw.set_monitoring_config(server_endpoint=None)
-    persistence, producer_settings = None, {"bootstrap.servers": bootstrap}
+    persistence = None
+    producer_settings = {"bootstrap.servers": bootstrap}
     if query == "word-count":
         result = word_count(bootstrap)
         producer_settings["linger.ms"] = "100"

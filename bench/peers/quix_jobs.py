@@ -25,7 +25,8 @@ def run(bootstrap: str, name: str, records: str) -> None:
         producer_extra_config={"compression.type": "lz4"},
         loglevel="WARNING",
     )
-    total, seen = int(records), 0
+    total = int(records)
+    seen = 0
 
     def on_bid(bid: dict[str, Any], state: State) -> dict[str, Any] | None:
         nonlocal seen

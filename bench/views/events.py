@@ -48,7 +48,8 @@ def batches(
     """Return the record batches for a side. `before` and `after` have one row for each row of `changes`."""
     if side == "peer":  # Pathway's reader of change events rejects null, even in an optional column.
         before, after = (rows.fill_null(strategy="zero") for rows in (before, after))
-    op, step = pl.col("op"), pl.col("step")
+    op = pl.col("op")
+    step = pl.col("step")
     events = changes.with_columns(
         key=_json_objects(after.select(table.key)),
         before=pl.when(op.is_in(["u", "d"])).then(_json_objects(before)).otherwise(pl.lit("null")),

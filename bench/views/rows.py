@@ -24,7 +24,9 @@ class ViewRow:
     own_brokers = True
 
     def __init__(self, name: str, query: str, orders: int) -> None:
-        self.name, self._query, self._full_orders = name, query, orders
+        self.name = name
+        self._query = query
+        self._full_orders = orders
         self._workloads: dict[str, Workload] = {}
 
     def close(self) -> None:
@@ -74,7 +76,8 @@ class Growth(ViewRow):
 
     def __init__(self, language: str) -> None:
         super().__init__(f"view-growth-{language.lower()}", "orders", 1_000_000)
-        self._program, peer = command("moldau", language), "the same view with a tenth of the rows"
+        self._program = command("moldau", language)
+        peer = "the same view with a tenth of the rows"
         self.figures = (Figure(f"{self.name}: CPU per change", "us", "synced", against=peer),)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
@@ -91,7 +94,8 @@ class Trickle(ViewRow):
 
     def __init__(self, language: str) -> None:
         super().__init__(f"view-trickle-{language.lower()}", "orders", 100_000)
-        self._program, units = command("moldau", language), {"CPU": "cores", "p50": "ms", "p99": "ms"}
+        self._program = command("moldau", language)
+        units = {"CPU": "cores", "p50": "ms", "p99": "ms"}
         self.figures = tuple(Figure(f"{self.name}: {what}", unit, "synced") for what, unit in units.items())
 
     def warm_up(self, side: Side, scale: Scale) -> None:

@@ -49,7 +49,8 @@ class Result:
         """Apply a record. Moldau replaces the row of a key, and Pathway adds or retracts a whole row."""
         row = json.loads(value) if value else None
         if row and "diff" in row:
-            difference, _ = row.pop("diff"), row.pop("time")
+            difference = row.pop("diff")
+            _ = row.pop("time")
             self._counts[tuple(row.items())] += difference
         else:
             self._by_key[key] = row
@@ -97,7 +98,8 @@ class RunningView:
         self.process.send_signal(signal.SIGSTOP)
         try:
             self._send(phase)
-            begun, cpu = time.monotonic(), cpu_seconds(self.process.pid)
+            begun = time.monotonic()
+            cpu = cpu_seconds(self.process.pid)
         finally:
             self.process.send_signal(signal.SIGCONT)
         self._await_result(phase.expected)
@@ -105,8 +107,11 @@ class RunningView:
 
     def trickle(self, phase: Phase) -> tuple[Usage, list[float]]:
         """Insert orders at a steady rate. Return the program's usage, and the seconds until each order was counted."""
-        counted_before, sent, delays = self._counted_orders(), 0, list[float]()
-        begun, cpu = time.monotonic(), cpu_seconds(self.process.pid)
+        counted_before = self._counted_orders()
+        sent = 0
+        delays = list[float]()
+        begun = time.monotonic()
+        cpu = cpu_seconds(self.process.pid)
         while len(delays) < phase.changes:
             self._read(0.002)
             if (elapsed := time.monotonic() - begun) > phase.changes / TRICKLE_PER_S + WRONG_AFTER_IDLE_S:
@@ -126,7 +131,8 @@ class RunningView:
 
     def _await_result(self, expected: Rows) -> None:
         """Wait until the result is right and the program is idle, so that its deferred work is measured too."""
-        idle_s, deadline = 0.0, time.monotonic() + PATIENCE_S
+        idle_s = 0.0
+        deadline = time.monotonic() + PATIENCE_S
         while not (idle_s and self.result.equals(expected)):
             if self.process.poll() is not None or idle_s > WRONG_AFTER_IDLE_S or time.monotonic() > deadline:
                 raise self._failure(expected)
@@ -158,7 +164,8 @@ class RunningView:
         return len(messages)
 
     def _failure(self, expected: Rows) -> ClientFailed:
-        rows, missing = self.result.rows(), list(self.result.missing(expected))
+        rows = self.result.rows()
+        missing = list(self.result.missing(expected))
         return ClientFailed(
             f"the view should have {len(expected)} rows, and lacks {len(missing)} of them, such as {missing[:1]}. "
             f"It has these {len(rows)}: {rows}. Its log ends with:\n{self.log.read_text(errors='replace')[-4000:]}"

@@ -94,7 +94,8 @@ def _snapshot(table: str, begin: int, end: int) -> list[Change]:
 
 def _shop_changes(warm_up_end: int, snapshot_end: int) -> list[list[Change]]:
     """Return the three phases of orders and customers. There are three changes for every ten orders."""
-    chance, new_numbers = random.Random(0), count(snapshot_end)
+    chance = random.Random(0)
+    new_numbers = count(snapshot_end)
     versions: dict[tuple[str, int], int] = {}
 
     def change(table: str, op: str, n: int) -> Change:

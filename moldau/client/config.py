@@ -233,7 +233,8 @@ class Connection:
 
         if self.known.is_fresh(self.bootstrap) or not can_log_in(self.settings):
             return
-        client_id, timeout_s = self.settings.get("client.id", "moldau"), min(self.timeout_s, _LEARN_S)
+        client_id = self.settings.get("client.id", "moldau")
+        timeout_s = min(self.timeout_s, _LEARN_S)
         with (
             suppress(MoldauError, OSError),  # ignored here, because the consumer reports connection errors
             BrokerConnection(self._listening_address(), client_id, timeout_s, self.settings) as link,

@@ -122,7 +122,9 @@ class WorkerClient:
 
     def __init__(self, url: str, what: str, settings: Mapping[str, str], timeout_s: float) -> None:
         base = parse_base_url(url, what)
-        self.url, self.port, self._path = base.url, base.port, base.path
+        self.url = base.url
+        self.port = base.port
+        self._path = base.path
         tls = trusting(**cluster_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._base = base
@@ -307,7 +309,8 @@ def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStat
 
 def _check(answer: Mapping[str, Any]) -> SettingCheck:
     """Convert one entry of the worker's validation response to a SettingCheck."""
-    value, definition = answer["value"], answer.get("definition") or {}
+    value = answer["value"]
+    definition = answer.get("definition") or {}
     return SettingCheck(
         value["name"],
         value.get("value"),

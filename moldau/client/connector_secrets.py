@@ -107,7 +107,8 @@ def restore_secrets(
     if the address that it is sent to has changed. Otherwise a user could obtain the secret by pointing the connector at
     their own server.
     """
-    restored, problems = dict(config), {}
+    restored = dict(config)
+    problems = {}
     shown = hide_secrets(stored, passwords)
     changed = sorted(name for name in {*config, *stored} if config.get(name) not in (stored.get(name), shown.get(name)))
     for name, value in config.items():

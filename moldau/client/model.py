@@ -22,7 +22,9 @@ _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 CONNECT_WORKER = "moldau-connect-worker-"
 
 # The special timestamps of ListOffsets.
-LATEST, EARLIEST, EARLIEST_LOCAL = -1, -2, -4
+LATEST = -1
+EARLIEST = -2
+EARLIEST_LOCAL = -4
 # The value of `authorized_operations` if the broker omits them.
 OPERATIONS_OMITTED = -0x80000000
 

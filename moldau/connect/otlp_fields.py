@@ -21,7 +21,8 @@ BODY_FORMAT = "otlp_body"  # how a non-string body is stored in `message`: "json
 BYTES_PATHS = "otlp_bytes"  # the JSON pointers of the values that are bytes in base64
 _PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags"}
 _PARTS |= {RECORD_ATTRIBUTES, PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
-_UTF_8, _ESCAPED = "bytes", "escaped_bytes"
+_UTF_8 = "bytes"
+_ESCAPED = "escaped_bytes"
 _ESCAPE = re.compile(rb"\\x(5c|[89a-f][0-9a-f])")
 
 

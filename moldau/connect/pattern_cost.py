@@ -21,7 +21,8 @@ from typing import Any, NamedTuple
 _Items = Sequence[tuple[Any, Any]]
 
 # A character set is a bit mask: one bit per ASCII character, one for all other characters, and one for the end of text.
-_OTHER, _END = 1 << 128, 1 << 129
+_OTHER = 1 << 128
+_END = 1 << 129
 _CHARACTERS = _END - 1
 _ANYTHING = _CHARACTERS | _END
 _SINGLE = ("LITERAL", "NOT_LITERAL", "ANY", "IN")
@@ -67,10 +68,12 @@ class _Estimate:
 
         `following` is the set of characters with which the rest of the pattern can begin.
         """
-        ways, steps = 1.0, 0.0
+        ways = 1.0
+        steps = 0.0
         for kind, argument in reversed(list(items)):
             cost = self._of_item(str(kind), argument, following)
-            ways, steps = min(cost.ways * ways, _TOO_MANY), min(cost.steps + cost.ways * steps, _TOO_MANY)
+            ways = min(cost.ways * ways, _TOO_MANY)
+            steps = min(cost.steps + cost.ways * steps, _TOO_MANY)
             following = self._first([(kind, argument)], following)
         return _Cost(ways, steps)
 
@@ -152,7 +155,9 @@ def _characters(kind: str, argument: Any, flags: int) -> int:
     if kind == "ANY":
         return _CHARACTERS
     members = argument if kind == "IN" else [("LITERAL", argument)]
-    negated, other, parts = kind == "NOT_LITERAL", False, []
+    negated = kind == "NOT_LITERAL"
+    other = False
+    parts = []
     for code, value in members:
         if str(code) == "NEGATE":
             negated = True

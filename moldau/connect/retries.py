@@ -39,8 +39,10 @@ class RetryPolicy:
         """
         if self._backoff.tries == self._max_retries:
             return False
-        wait_s, now_s = min(max(self._backoff.failed(), self._first_s), self._backoff.longest_s), time.monotonic()
-        self.error, self.allowed_s = error, now_s + (error.retry_after_s or 0)
+        wait_s = min(max(self._backoff.failed(), self._first_s), self._backoff.longest_s)
+        now_s = time.monotonic()
+        self.error = error
+        self.allowed_s = now_s + (error.retry_after_s or 0)
         self.due_s = max(self.allowed_s, now_s if obeys and error.retry_after_s is not None else now_s + wait_s)
         return True
 

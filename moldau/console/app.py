@@ -249,7 +249,8 @@ def _login_page(
 ) -> Response:
     """Render the login form. `then` is the page to open after logging in."""
     mechanisms = target.mechanisms()
-    notices, session.notices = session.notices, []
+    notices = session.notices
+    session.notices = []
     text = site.render(
         "login.html",
         notices=notices,
@@ -284,7 +285,8 @@ def _try_login(
 
     The form for single sign-on has no credentials, and leads to the identity provider.
     """
-    user, token = form.get("user", "").strip(), form.get("token", "").strip()
+    user = form.get("user", "").strip()
+    token = form.get("token", "").strip()
     then = form.get("next", "")[:NEXT_MAX]
     try:
         if site.sign_on and "sso" in form:

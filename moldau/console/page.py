@@ -182,7 +182,8 @@ class PageContext:
         values.setdefault("problem", self.refresh_problem)
         notices: list[tuple[str, str]] = []
         if not self.is_part:  # leave the notices for a full page, because an htmx fragment does not show them
-            notices, self.session.notices = self.session.notices, []
+            notices = self.session.notices
+            self.session.notices = []
         text = self.site.render(template, context=self, age_s=age_s, notices=notices, **values)
         return HTMLResponse(text, status)
 

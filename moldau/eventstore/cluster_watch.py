@@ -58,7 +58,8 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
     """Poll the partitions' leaders in turn until cancelled, and report any that does not respond."""
     for partition in itertools.cycle(range(log.partitions)):
         await asyncio.sleep(CHECK_EVERY_S)
-        response, checks = asyncio.create_task(_wait_for_leader(log, partition, asyncio.current_task())), 0
+        response = asyncio.create_task(_wait_for_leader(log, partition, asyncio.current_task()))
+        checks = 0
         try:
             while not (await asyncio.wait([response], timeout=CHECK_EVERY_S))[0]:
                 checks += 1

@@ -38,7 +38,8 @@ class EventFeed:
         An anchor identifies the partition's last record. The anchor is left out if an open transaction keeps that
         record from being read, or if the client lacks read permission.
         """
-        log, end = self._parts.log, await self.end()
+        log = self._parts.log
+        end = await self.end()
         for partition, offset in enumerate(end.offsets):
             with suppress_codes(KafkaError, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
                 if offset and await log.end(partition) >= offset:
@@ -62,7 +63,8 @@ class EventFeed:
 
     async def read_all(self, after: Position | None) -> AsyncGenerator[Recorded]:
         """Yield the events between `after` and the current end, one partition at a time."""
-        position, end = self._parts.begin(after), await self.end()
+        position = self._parts.begin(after)
+        end = await self.end()
         await self.require_reachable(position, end)
         for reader in self._readers(self._parts.log, position):
             while reader.offset < end.offsets[reader.partition]:
@@ -118,18 +120,23 @@ class EventFeed:
         An event that cannot be decoded is skipped if it is certainly not of a `needed` type. Otherwise raise
         UnknownEvent.
         """
-        parts, partition = self._parts, reader.partition
+        parts = self._parts
+        partition = reader.partition
         if page.start_offset > start.offsets[partition]:
             gap = describe_gap(parts.topic, partition, start.offsets[partition], page)
             logger.warning("%s; their events are missing", gap)
-        events, skipped = list[Recorded](), []
-        before, after, topic_id = start.offsets[:partition], start.offsets[partition + 1 :], start.topic_id
+        events = list[Recorded]()
+        skipped = []
+        before = start.offsets[:partition]
+        after = start.offsets[partition + 1 :]
+        topic_id = start.topic_id
         anchors = start.behind(partition, 0, reader.basis).anchors
         records = [stored for stored in page.events if not stored.stream.startswith(RECEIPT_PREFIX)]
         for stored in await parts.reveal(records):
             # This inlines `Position.behind`, whose Python calls cost more than decoding the event.
             position = tuple.__new__(Position, ((*before, stored.offset + 1, *after),))
-            position.topic_id, position._anchors = topic_id, anchors
+            position.topic_id = topic_id
+            position._anchors = anchors
             try:
                 events += parts.recorded(stored, position)
             except Exception as error:
@@ -141,7 +148,9 @@ class EventFeed:
         traceparents = dict.fromkeys(map(traceparent_of, page.traces.values()))
         batch = Batch(events, start.behind(partition, reader.offset, reader.anchor), traceparents)
         batch.record_traces = page.traces
-        batch.skipped, batch.stored, batch.fetched = skipped, records, page.events
+        batch.skipped = skipped
+        batch.stored = records
+        batch.fetched = page.events
         return batch
 
 

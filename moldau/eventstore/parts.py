@@ -42,7 +42,8 @@ class StoreParts:
         """
         if type(events) in self.codec.names:
             raise TypeError(f"events must be a list: write [{type(events).__name__}(...)]")
-        stored, read_back = [], []
+        stored = []
+        read_back = []
         for event in events:
             encoded, decoded = self.codec.round_trip(event)
             if metadata:
@@ -87,11 +88,14 @@ class StoreParts:
             if metadata:
                 recorded.stored_metadata = metadata
             return [recorded]
-        parts, before = [], position.behind(partition, offset, position.anchors[partition])
+        parts = []
+        before = position.behind(partition, offset, position.anchors[partition])
         for number, part in enumerate(event):
             is_last = number == len(event) - 1
             recorded = Recorded(part, stream, version, time_ms, id, position if is_last else before)
-            recorded.stored_metadata, recorded.part, recorded.is_last_part = metadata, number, is_last
+            recorded.stored_metadata = metadata
+            recorded.part = number
+            recorded.is_last_part = is_last
             parts.append(recorded)
         return parts
 
@@ -118,7 +122,8 @@ class StoreParts:
 
         Raise ForeignPosition if `after` belongs to another topic.
         """
-        partitions, identity = self.log.partitions, self.log.identity
+        partitions = self.log.partitions
+        identity = self.log.identity
         if after is None:
             return Position((0,) * partitions, identity)
         if not isinstance(after, Position):

@@ -132,7 +132,8 @@ class Position(_Offsets):
 
     def __str__(self) -> str:
         offsets = ",".join(map(str, self.offsets))
-        text, anchors = f"{offsets}@{self.topic_id}" if self.topic_id else offsets, self.anchors
+        text = f"{offsets}@{self.topic_id}" if self.topic_id else offsets
+        anchors = self.anchors
         if self.write_checksum:
             text += f"!{self.write_checksum}"
         return f"{text}~{','.join(str(anchor or '') for anchor in anchors)}" if any(anchors) else text
@@ -176,8 +177,10 @@ class Position(_Offsets):
             next_offset: Its new offset.
             anchor: Its new anchor.
         """
-        offsets, anchors = list(self.offsets), list(self.anchors)
-        offsets[partition], anchors[partition] = next_offset, anchor
+        offsets = list(self.offsets)
+        anchors = list(self.anchors)
+        offsets[partition] = next_offset
+        anchors[partition] = anchor
         return Position(tuple(offsets), self.topic_id, tuple(anchors))
 
     def has_reached(self, other: Position) -> bool:

@@ -57,7 +57,8 @@ async def finish_recovery(log: TopicLog) -> None:
 
     First append any lost `Forgotten` events, which announce that a person's data was erased.
     """
-    ledger, after = Ledger(log, create=False), 0
+    ledger = Ledger(log, create=False)
+    after = 0
     try:
         with suppress(NotFound):  # a store without personal fields has no topic of keys
             await ledger.log.open()
@@ -74,7 +75,8 @@ async def finish_recovery(log: TopicLog) -> None:
 async def torn_transactions(log: TopicLog) -> AsyncIterator[TornTransaction]:
     """Read the whole store, and yield each transaction that has lost its events in some partitions."""
     for partition in range(log.partitions) if log.partitions > 1 else ():
-        offset, end = 0, await log.end(partition)
+        offset = 0
+        end = await log.end(partition)
         while offset < end:
             page = await fetch_past(log, partition, offset)
             offset = page.next_offset
@@ -91,7 +93,8 @@ async def _torn_parts(log: TopicLog, record: StoredEvent) -> Sequence[TornTransa
     lists must exist. If `record` is an event, its transaction's receipt must exist.
     """
     if record.type == RECEIPT_TYPE:
-        id, parts = id_in_receipt(record.stream), []
+        id = id_in_receipt(record.stream)
+        parts = []
         is_transaction = record.stream == receipt_name(record.partition, id)
         for stream, version in versions_of(record).items() if is_transaction else ():
             page = await _event_at(log, stream, version)

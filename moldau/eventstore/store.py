@@ -262,7 +262,8 @@ class Store:
             >>> asyncio.run(main())
             stream 'acc-1' is at version 1, not 0
         """
-        stream, id = writable_stream(stream), checked_id(id)
+        stream = writable_stream(stream)
+        id = checked_id(id)
         self._require_writable()
         encoded, _ = await self.parts.encode(stream, events, encode_metadata(metadata))
         check_append(len(encoded), expected)
@@ -316,7 +317,8 @@ class Store:
             >>> asyncio.run(main())
             (10, 1)
         """
-        stream, id = writable_stream(stream), checked_id(id)
+        stream = writable_stream(stream)
+        id = checked_id(id)
         check_expected(expected, "handle")
         self._require_writable()
         return await self._writer.handle(decider, stream, command, expected, id, encode_metadata(metadata))
@@ -402,12 +404,14 @@ class Store:
             Conflict: The stream's version is not `expected`. Nothing was deleted.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call.
         """
-        stream, parts = writable_stream(stream), self.parts
+        stream = writable_stream(stream)
+        parts = self.parts
         check_expected(expected, "delete")
         self._require_writable()
         kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
         async with self._writer.queues.take(list_name(parts.log.partition_of(stream))):
-            encoded, timeout_s = encode_metadata(metadata), self._conflict_timeout_s
+            encoded = encode_metadata(metadata)
+            timeout_s = self._conflict_timeout_s
             end = await delete_stream(parts.log, stream, expected, metadata=encoded, conflict_timeout_s=timeout_s)
         if kept:
             logger.warning("Stream %r is only hidden, not erased: %s", stream, kept)
@@ -525,13 +529,15 @@ class Store:
             2 Deposited(amount=5)
             1 Deposited(amount=10)
         """
-        stream, parts = text_of(stream, "stream"), self.parts
+        stream = text_of(stream, "stream")
+        parts = self.parts
         parts.require_open()
         if not isinstance(after, int) or not isinstance(before, int | None) or not isinstance(limit, int | None):
             raise TypeError("`after` and `before` must be versions, and `limit` must be an int")
         if limit is not None and limit < 0:
             raise ValueError("limit must be 0 or more")
-        after, upto = max(after, 0), None if before is None else before - 1
+        after = max(after, 0)
+        upto = None if before is None else before - 1
         history = None
         while limit != 0 and (upto is None or after < upto):
             query = StreamQuery(stream, after, upto, min(limit or PAGE, PAGE), backwards)

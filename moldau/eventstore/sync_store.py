@@ -375,7 +375,8 @@ class SyncStore:
         async def work(store: Store, call: Call) -> Committed:
             async def attempt(transaction: Transaction) -> Any:
                 # This context tells the store that a transaction is running.
-                context, blocking = contextvars.copy_context(), SyncTransaction(self, transaction)
+                context = contextvars.copy_context()
+                blocking = SyncTransaction(self, transaction)
                 return await call.ask(lambda: sync_result(context.run(function, blocking), role))
 
             return await store.atomically(attempt, id=id, metadata=metadata)

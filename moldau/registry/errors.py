@@ -86,7 +86,9 @@ class VersionReferenced(RegistryError):
         if any(number not in ids for _, number in users):
             parts.append("schemas that you may not read, which an administrator can list")
         super().__init__(42206, f"Version {version} of subject '{subject}' is referred to by {' and by '.join(parts)}")
-        self.subject, self.version, self.users = subject, version, users
+        self.subject = subject
+        self.version = version
+        self.users = users
 
 
 def invalid_subject(subject: str) -> RegistryError:

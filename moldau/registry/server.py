@@ -104,7 +104,8 @@ class RegistryServer:
             tls=tls,
             json_depth_max=settings.json_depth_max,
         )
-        scheme, port = "https" if tls else "http", self._listener.address.rpartition(":")[2]
+        scheme = "https" if tls else "http"
+        port = self._listener.address.rpartition(":")[2]
         self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # the URL of the listener
         if not settings.address:
             reached = socket.gethostname() if settings.host in ("0.0.0.0", "::", "") else settings.host

@@ -151,7 +151,8 @@ class AclFilter(NamedTuple):
 
     def _matches_name(self, acl: AclBinding) -> bool:
         """Return whether the ACL's resource name and pattern type pass this filter."""
-        name, pattern = self.name, self.pattern
+        name = self.name
+        pattern = self.pattern
         if pattern not in (PatternType.ANY, PatternType.MATCH, acl.pattern):
             return False
         if name is None or name == acl.name:

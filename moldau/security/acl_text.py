@@ -31,7 +31,9 @@ RESOURCE_TYPES = tuple(kind for kind in AclResourceType if kind > AclResourceTyp
 OPERATIONS = tuple(operation for operation in AclOperation if operation > AclOperation.ANY)
 PERMISSIONS = (AclPermissionType.ALLOW, AclPermissionType.DENY)
 
-PREFIXED, FROM, ON = "prefixed", "from", "on"
+PREFIXED = "prefixed"
+FROM = "from"
+ON = "on"
 # A `#` begins a comment at the start of a word or before a space. Elsewhere it is part of a name, as in `team#1`.
 _WORD = re.compile(r'\s*(?:(?P<comment>#.*)|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>(?:[^\s"#]|#(?!\s))+))')
 _PLAIN = re.compile(r'[^\s"#]+')
@@ -140,7 +142,8 @@ def _written(name: str) -> str:
 def _words(line: str) -> list[str]:
     """Split a line into words, decoding quoted words and dropping a trailing comment."""
     words: list[str] = []
-    at, line = 0, line.rstrip()
+    at = 0
+    line = line.rstrip()
     while at < len(line):
         match = _WORD.match(line, at)
         if match is None:

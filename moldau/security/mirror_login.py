@@ -62,7 +62,8 @@ def parse_login(text: str) -> dict[str, str]:
         raise ConfigError(f"{_ENDPOINT} must be an HTTP or HTTPS address, because a mirror reads no token file.")
     if protocol == "SSL":
         return {key: value for key, value in login.items() if not key.startswith("sasl.")}
-    mechanism, needed = login.get("sasl.mechanism"), ["sasl.username", "sasl.password"]
+    mechanism = login.get("sasl.mechanism")
+    needed = ["sasl.username", "sasl.password"]
     if mechanism == OAUTHBEARER:
         client = [_ENDPOINT, "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret"]
         needed = [] if login.get("sasl.password") else client

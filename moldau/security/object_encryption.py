@@ -55,7 +55,8 @@ class MasterKeys:
 
     def rewrap(self, wrapped: list[str]) -> list[str]:
         """Encrypt data keys again with the current master key. Empty and undecryptable keys stay unchanged."""
-        keys, result = self._load(), list(wrapped)
+        keys = self._load()
+        result = list(wrapped)
         for position, key in enumerate(wrapped):
             if key and key.partition(":")[0] != next(iter(keys)):
                 with suppress(ValueError):

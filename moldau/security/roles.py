@@ -26,21 +26,22 @@ from moldau.security.acl import (
 )
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
-READER, WRITER, STREAM_PROGRAM, CONNECTOR, EVENT_STORE = (
-    "reader",
-    "writer",
-    "stream-program",
-    "connector",
-    "event-store",
-)
+READER = "reader"
+WRITER = "writer"
+STREAM_PROGRAM = "stream-program"
+CONNECTOR = "connector"
+EVENT_STORE = "event-store"
 DEFAULT_WORKER_GROUP = "connect"
 VALUE_LENGTH_MAX = 1000
 EVENT_STORE_SUFFIXES = ("", "-snapshots", "-keys", "-parked", "-processes", "-turns")
 # A cut topic's name does not start with `topic.prefix`, because consumers subscribe to everything under that prefix.
 CUT_TOPIC_PREFIX = "__moldau-cuts."
 
-_TOPIC, _GROUP, _TRANSACTIONAL_ID = AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID
-_READ, _WRITE = (AclOperation.READ,), (AclOperation.WRITE,)
+_TOPIC = AclResourceType.TOPIC
+_GROUP = AclResourceType.GROUP
+_TRANSACTIONAL_ID = AclResourceType.TRANSACTIONAL_ID
+_READ = (AclOperation.READ,)
+_WRITE = (AclOperation.WRITE,)
 _PRODUCE = (AclOperation.WRITE, AclOperation.CREATE)  # the topic rights of `kafka-acls.sh --producer`
 _OWN = (*_READ, *_PRODUCE, AclOperation.DESCRIBE_CONFIGS)
 

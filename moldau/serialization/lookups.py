@@ -128,7 +128,8 @@ class RegistryLookups:
 
     def _run(self, lookup: _Lookup, request: Callable[[RegistryClient], Any], ttl_s: float) -> None:
         """Run a request in the background thread, store its outcome in `lookup`, and wake the waiting callers."""
-        value, error = _NOTHING, None
+        value = _NOTHING
+        error = None
         try:
             value = self._with_failover(request)
         except Exception as failure:  # noqa: BLE001 - it is raised in the caller's thread
@@ -142,7 +143,8 @@ class RegistryLookups:
 
     def _record(self, lookup: _Lookup, value: Any, error: Exception | None, ttl_s: float) -> None:
         """Store the outcome of a request in `lookup`, and set the time when the request is due again."""
-        settings, now_s = self._settings, self._now_s()
+        settings = self._settings
+        now_s = self._now_s()
         if isinstance(error, RegistryUnavailable):
             if not lookup.failures:
                 logger.warning("%s; retrying", error)
@@ -154,9 +156,11 @@ class RegistryLookups:
         else:
             if lookup.failures:
                 logger.info("the schema registry is available again")
-            self.problem, lookup.failures = "", 0
+            self.problem = ""
+            lookup.failures = 0
             if error is None:
-                lookup.value, lookup.missing_since_s = value, None
+                lookup.value = value
+                lookup.missing_since_s = None
             else:
                 ttl_s = settings.recheck_ms / 1000
         if isinstance(error, SchemaNotFound):
@@ -167,7 +171,8 @@ class RegistryLookups:
                 lookup.missing_since_s = now_s
             if now_s < lookup.missing_since_s + ttl_s:
                 error = RegistryUnavailable(f"{error}; checking again, because the registry may lag")
-        lookup.error, lookup.valid_until_s = error, now_s + ttl_s
+        lookup.error = error
+        lookup.valid_until_s = now_s + ttl_s
 
     def _with_failover(self, request: Callable[[RegistryClient], Any]) -> Any:
         """Send the request to each registry in turn, and return the first successful result.

@@ -147,7 +147,9 @@ def _rule(where: str, table: Any) -> _Rule:
     """Validate and parse one `[[mask]]` table, or raise ConfigError."""
     if not isinstance(table, dict) or table.keys() - _KEYS:
         raise ConfigError(f"{where}: the allowed keys are {', '.join(sorted(_KEYS))}")
-    topics, headers, text = table.get("topics"), table.get("headers", []), table.get("text", HIDDEN)
+    topics = table.get("topics")
+    headers = table.get("headers", [])
+    text = table.get("text", HIDDEN)
     if not _names(topics) or not topics:
         raise ConfigError(f"{where}: topics must be a list of names, such as ['customers', 'payments.*']")
     if not _names(headers) or not isinstance(text, str):
@@ -200,7 +202,8 @@ def _without(value: Any, path: FieldPath, text: str) -> Any:
     """Return a copy of a value, with everything at one field path masked. `text` is the replacement."""
     if not path:
         return text
-    name, rest = path[0], path[1:]
+    name = path[0]
+    rest = path[1:]
     if isinstance(value, list):
         inner = rest if name == "*" or name.isdigit() else path
         chosen = int(name) if name.isdigit() else None

@@ -102,7 +102,8 @@ class RegistryClient:
         connect_timeout_s: float | None = None,
     ) -> None:
         base = parse_base_url(url, "the registry's address")
-        self.url, self._path = base.url, base.path
+        self.url = base.url
+        self._path = base.path
         if base.is_https and tls is not None:
             add_trust(tls, ca_file, ca_pem)
         tls = (tls or trusting(ca_file, ca_pem)) if base.is_https else None
@@ -187,7 +188,8 @@ class RegistryClient:
         With `migration`, Moldau's registry skips the compatibility check unless a compatibility level was set. Other
         registries ignore this option.
         """
-        body, query = _body(text, kind, references), _query(normalize=normalize, migration=migration)
+        body = _body(text, kind, references)
+        query = _query(normalize=normalize, migration=migration)
         response = self.request("POST", _versions_path(subject), body, query)
         return int(response["id"])
 

@@ -183,7 +183,8 @@ class SchemaCache:
         The subject name strategy uses `record_name`, if given, instead of the schema's own name. Raise a ConfigError,
         such as SchemaRejected, if there is no usable schema.
         """
-        settings, references = self.settings, tuple(references)
+        settings = self.settings
+        references = tuple(references)
         local = None if text is None else self.parsed(kind, text, references)
         if settings.schema_id >= 0:
             return self._check(self._existing(settings.schema_id, topic), kind, local, "id", settings.id_strict)

@@ -85,7 +85,8 @@ class RegistryDeserializer:
 
     def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
         """Fetch a schema, build its reader, and cache and return both."""
-        schema, options = self.cache.schema(schema_id, self.topic), self._options
+        schema = self.cache.schema(schema_id, self.topic)
+        options = self._options
         if schema.kind != self.kind:
             raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self.kind}")
         if self.reader_schema is not None:
@@ -144,7 +145,8 @@ class RegistrySerializer:
         """Return the schema, the id prefix and the encoder to write with, and look them up if needed."""
         if self._writer is not None and not self._expires:
             return self._writer
-        cache, name = self.cache, self.message_name
+        cache = self.cache
+        name = self.message_name
         schema = cache.schema_to_write(
             self.topic, self.kind, self.schema, self.references, is_key=self.is_key, record_name=name
         )

@@ -32,7 +32,9 @@ from moldau.security.tls.reloading import ReloadingContext
 from moldau.serialization.registry_client import RegistryClient
 
 REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
-TOPIC, RECORD, TOPIC_RECORD = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
+TOPIC = "TopicNameStrategy"
+RECORD = "RecordNameStrategy"
+TOPIC_RECORD = "TopicRecordNameStrategy"
 
 _OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with or without this prefix
 _SSL: Final = "schema.registry.ssl."

@@ -24,7 +24,8 @@ from moldau.serialization.schemas.errors import SchemaError
 
 BY_ID, BY_GUID = 0, 1  # the values of the first byte
 ID_BYTES, GUID_BYTES = 5, 17  # the sizes of the two prefixes, including the first byte
-KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
+KEY_HEADER = "__key_schema_id"
+VALUE_HEADER = "__value_schema_id"
 # Schema ids from this number up are unique across tenants. Lower ids come from imports, and may clash.
 UNIQUE_IDS_FROM = 1_000_000
 # Names the topic that a record was copied from. Its value is NAME@ID:KEYCRC:VALUECRC.

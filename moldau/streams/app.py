@@ -546,7 +546,8 @@ class App:
             engine: A function that returns the engine, or None while the program is not running.
             peers: The client for queries to the program's other processes.
         """
-        self._engine, self._peers = engine, peers
+        self._engine = engine
+        self._peers = peers
 
     def _with_written_order(self, sql: SqlProgram, queries: Sequence[str]) -> ExecutionPlan:
         """Make the named SQL queries join their tables in the order of FROM, and return the new plan."""

@@ -93,7 +93,8 @@ class FormattedRecord(DriverRecord):
 
     def json(self) -> Any:
         """Decode the value from the topic's format, and return it as plain JSON data."""
-        value, rows = self.decode(self.written), row_format(self.written)
+        value = self.decode(self.written)
+        rows = row_format(self.written)
         return msgspec.json.decode(to_json(value) if rows is None or value is None else rows.to_json(value))
 
     def decode(self, kind: Any) -> Any:
@@ -345,7 +346,9 @@ class TestDriver:
         form, value = self._declared[topic]
         formatted = [FormattedRecord(*record) for record in records[begin:]]
         for record in formatted:
-            record.formats, record.format, record.written = self._formats, form, value.type
+            record.formats = self._formats
+            record.format = form
+            record.written = value.type
         return list(formatted)
 
     def _encoded(self, topic: str, value: Any) -> bytes:
@@ -390,7 +393,8 @@ class TestDriver:
         earlier = self._plan
         if plan.app != earlier.app:
             raise ValueError(f"the edited program must have the name {earlier.app!r}, not {plan.app!r}")
-        manifest, editor = self._manifest or ProgramEditor(earlier).manifest, ProgramEditor(plan)
+        manifest = self._manifest or ProgramEditor(earlier).manifest
+        editor = ProgramEditor(plan)
         offsets = {
             place: TaskProgress(offset, self._times.get(place, ""), self._frontiers.get(place, {}))
             for place, offset in (self._unused_positions | self._positions).items()

@@ -31,7 +31,8 @@ from moldau.testing.full_disk import FullDisk
 from moldau.testing.moved_clock import MovedClock
 
 T = TypeVar("T")
-PRODUCE, METADATA = 0, 3
+PRODUCE = 0
+METADATA = 3
 MESSAGE = "error injected by a test"
 
 
@@ -439,7 +440,8 @@ class Faults:
         for interceptor in self._interceptors.values():
             interceptor.clear()
         self._interceptors.clear()
-        frozen, self._frozen = self._frozen, []
+        frozen = self._frozen
+        self._frozen = []
         for partition in frozen:
             partition.thaw_on_loop()
         if isinstance(self._broker.files, FullDisk):
@@ -555,7 +557,8 @@ def _metadata(answer: Any, ctx: RequestContext, code: ErrorCode) -> MetadataResp
         answer = MetadataResponse(topics=failed)
     host, port = ctx.advertised_host()
     answer.brokers = [MetadataResponseBroker(ctx.config.node_id, host, port)]
-    answer.cluster_id, answer.controller_id = ctx.image.cluster_id, ctx.config.node_id
+    answer.cluster_id = ctx.image.cluster_id
+    answer.controller_id = ctx.config.node_id
     return cast("MetadataResponse", answer)
 
 

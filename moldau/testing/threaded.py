@@ -142,7 +142,8 @@ class ThreadedBroker:
         Returns:
             Whether the shutdown was clean and has completed.
         """
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         if thread is None:
             return self._clean
         assert self._loop is not None

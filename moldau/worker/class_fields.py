@@ -45,7 +45,8 @@ def fields_of(kind: Any) -> tuple[Field, ...] | None:
     Raise NameError if an annotation cannot be resolved.
     """
     if issubclass(kind, msgspec.Struct):
-        config, declared = kind.__struct_config__, msgspec.structs.fields(kind)
+        config = kind.__struct_config__
+        declared = msgspec.structs.fields(kind)
         first = int(config.tag is not None)
         return tuple(
             Field(field.name, at if config.array_like else field.encode_name, field.type)

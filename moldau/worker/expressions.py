@@ -49,7 +49,8 @@ class ExpressionCompiler(ABC):
             with parsing():  # hides the warning about escapes such as "\d", which regular expressions use
                 return ast.parse(self.text, mode="eval").body
         except SyntaxError as error:
-            line, column = (error.lineno or 2) - 1, error.offset or 1
+            line = (error.lineno or 2) - 1
+            column = error.offset or 1
             if not 1 <= line <= len(self._lines):
                 line, column = len(self._lines), len(self._lines[-1]) + 1
             why = error.msg.partition(" (detected")[0].partition(". Perhaps")[0].replace(" or ':='", "")
@@ -100,7 +101,8 @@ class ExpressionCompiler(ABC):
                 return applied(self.operators[type(node.op)], self.compile(node.left), self.compile(node.right))
             case ast.IfExp():
                 test = self.compile(node.test, is_test=True)
-                then, otherwise = self.compile(node.body), self.compile(node.orelse)
+                then = self.compile(node.body)
+                otherwise = self.compile(node.orelse)
                 return lambda value, record: (then if test(value, record) else otherwise)(value, record)
             case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name), keywords=[]):
                 arguments = [node.func.value, *node.args] if isinstance(node.func, ast.Attribute) else node.args
@@ -154,7 +156,8 @@ def first_with_truth(parts: list[Expression], truth: bool, truth_of: Callable[[A
 
 def _chain(operands: list[Expression], comparisons: list[Binary]) -> Expression:
     """Return an expression for a chained comparison such as `a < b < c`, which evaluates `b` only once."""
-    first, links = operands[0], list(zip(comparisons, operands[1:], strict=True))
+    first = operands[0]
+    links = list(zip(comparisons, operands[1:], strict=True))
 
     def evaluate(value: Any, record: Any) -> bool:
         left = first(value, record)

@@ -29,7 +29,8 @@ class RenamedFields:
 
     def __init__(self, logger: str, advice: str) -> None:
         """Set up warnings about renamed fields. They go to the logger named `logger`, and end with `advice`."""
-        self._log, self._advice = logging.getLogger(logger), advice
+        self._log = logging.getLogger(logger)
+        self._advice = advice
         self._warned: set[tuple[type, str]] = set()
 
     def check(self, kind: Any, value: Any, place: str) -> None:
@@ -40,7 +41,8 @@ class RenamedFields:
         if not isinstance(value, list | dict):
             return
         kind = resolved(kind)
-        origin, parts = get_origin(kind), [part for part in get_args(kind) if part is not NoneType]
+        origin = get_origin(kind)
+        parts = [part for part in get_args(kind) if part is not NoneType]
         if origin in (Union, UnionType, Annotated):
             for part in parts[:1] if origin is Annotated else parts:
                 # In a union of several classes, check only structs. Their tags show which class the value belongs to.
@@ -58,7 +60,8 @@ class RenamedFields:
         fields, tag_field, tag = _layout(kind)
         if value.get(tag_field, tag) != tag:
             return
-        unknown, missing = value.keys() - {tag_field}, []
+        unknown = value.keys() - {tag_field}
+        missing = []
         for keys, field_type in fields:
             unknown.difference_update(keys)
             if present := [value[key] for key in keys if key in value]:
@@ -78,7 +81,8 @@ def _layout(kind: Any) -> tuple[list[tuple[list[str], Any]], str | None, Any]:
 
     Fields that are not stored under a plain name are left out.
     """
-    fields, config = [], class_options(kind)
+    fields = []
+    config = class_options(kind)
     for name, options in field_options(kind).items():
         keys = [options.get("validation_alias", options.get("key", name)), options.get("key", name)]
         if isinstance(keys[0], str):

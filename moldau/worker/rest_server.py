@@ -218,7 +218,8 @@ class _HttpConnection(H11Protocol):
     def __init__(self, config: uvicorn.Config, state: ServerState) -> None:
         super().__init__(config, state, {})
         self.conn = _StrictParser(h11.SERVER, HEADERS_MAX)
-        self.logger, self.access_log = _uvicorn_logger, False
+        self.logger = _uvicorn_logger
+        self.access_log = False
         self.closed = asyncio.Event()
         self._active_s = self.loop.time()
         self._timer = self.loop.call_later(INACTIVITY_S, self._check_activity)
@@ -301,7 +302,9 @@ class _RestApplication:
 
     async def _respond(self, incoming: requests.Request) -> Response:
         """Validate a request, run its handler in a thread, and return the response or a JSON error."""
-        method, query, headers = incoming.method, incoming.scope["query_string"].decode(), _merged_headers(incoming)
+        method = incoming.method
+        query = incoming.scope["query_string"].decode()
+        headers = _merged_headers(incoming)
         path = incoming.scope["raw_path"].decode()
         target = ("/" + path.lstrip("/") if path.startswith("//") else path) + (f"?{query}" if query else "")
         has_unread_body = headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers

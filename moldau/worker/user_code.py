@@ -55,7 +55,8 @@ def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
     frames: list[tuple[str, int, str]] = []
     own_package = None
     for frame, line in traceback.walk_tb(error.__traceback__):
-        file, package = frame.f_code.co_filename, str(frame.f_globals.get("__name__")).partition(".")[0]
+        file = frame.f_code.co_filename
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
         is_standard = package in sys.stdlib_module_names and file.startswith((_STDLIB_DIR, "<"))
         if package == "moldau" or package in _LIBRARIES or is_standard:
             continue
@@ -78,7 +79,8 @@ def error_text(error: BaseException) -> str:
 
 def describe_failure(error: BaseException) -> str:
     """Return the error's message. If a user's function raised it, add the exception's type, the file and the line."""
-    text, failure = error_text(error), user_failure(error)
+    text = error_text(error)
+    failure = user_failure(error)
     if failure is None:
         return text or type(error).__name__
     kind = type(failure.error).__name__

@@ -76,7 +76,8 @@ def test_the_child_of_a_killed_process_stays_the_benchmarks():
 
 
 def test_storing_figures_keeps_the_commit_and_editing_code_does_not(tmp_path):
-    code, results = tmp_path / "moldau" / "a.py", tmp_path / "bench" / "results.json"
+    code = tmp_path / "moldau" / "a.py"
+    results = tmp_path / "bench" / "results.json"
     for path in (code, results):
         path.parent.mkdir()
         path.touch()

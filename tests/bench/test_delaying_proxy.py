@@ -9,7 +9,8 @@ from tests.support.apps.web_server import Reply, WebServer
 
 
 def test_each_request_of_a_connection_is_delayed_once_and_its_response_is_unchanged():
-    body, delays = bytes(range(256)) * 20_000, []
+    body = bytes(range(256)) * 20_000
+    delays = []
     with (
         WebServer(lambda _: Reply(200, body)) as server,
         delaying_proxy(urlsplit(server.url).port, 0.03, delays.append) as port,

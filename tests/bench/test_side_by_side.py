@@ -18,7 +18,8 @@ pytestmark = pytest.mark.prove
 def test_the_row_measures_all_its_figures_on_both_sides(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    row, side = TwoBrokers(), Side("moldau", tmp_path / "side")
+    row = TwoBrokers()
+    side = Side("moldau", tmp_path / "side")
     side.name = name
     processes = []
     load = row._load

@@ -17,7 +17,8 @@ ROWS = {row.name: row for row in (*view_rows(), WordCount())}
 
 
 def test_a_result_of_moldau_is_wrong_with_an_extra_row_or_a_missing_cent():
-    result, expected = Result(), [{"amount": Decimal("5000000.01")}]
+    result = Result()
+    expected = [{"amount": Decimal("5000000.01")}]
     result.add(b"a", b'{"amount":"5000000.00"}')
     assert not result.equals(expected)
     result.add(b"b", b'{"amount":"5000000.01"}')
@@ -52,7 +53,9 @@ def test_the_top_rows_depend_on_the_last_order_of_each_phase():
     ],
 )
 def test_a_row_gets_the_right_results_and_measures_all_its_figures(tmp_path, name, side_name):
-    row, side, scale = ROWS[name], Side(side_name, tmp_path), Scale(seconds=0.1, bulk_bytes=10_000_000)
+    row = ROWS[name]
+    side = Side(side_name, tmp_path)
+    scale = Scale(seconds=0.1, bulk_bytes=10_000_000)
     row.warm_up(side, scale)
     values = row.measure(side, scale, 0).values
     assert set(values) == set(row.figures)

@@ -6,7 +6,8 @@ from confluent_kafka import KafkaError, KafkaException
 from moldau.client.errors import LocalCode, suppress_codes
 from moldau.core.base import errors
 
-EXISTS, DENIED = errors.ErrorCode.TOPIC_ALREADY_EXISTS, errors.ErrorCode.TOPIC_AUTHORIZATION_FAILED
+EXISTS = errors.ErrorCode.TOPIC_ALREADY_EXISTS
+DENIED = errors.ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,9 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 TOPIC = "subscribed"
-METADATA, FIND_COORDINATOR, JOIN_GROUP = 3, 10, 11
+METADATA = 3
+FIND_COORDINATOR = 10
+JOIN_GROUP = 11
 OUTAGE_S = 3.0  # long enough for librdkafka to give up on the brokers that it knows
 
 
@@ -26,14 +28,16 @@ class Relay:
     """Forwards to a broker. Once, at the metadata request for a join, it behaves like a broker that was killed."""
 
     def __init__(self, port: int, broker_port: int) -> None:
-        self._port, self._broker_port = port, broker_port
+        self._port = port
+        self._broker_port = broker_port
         self._sockets: list[socket.socket] = []
         self._has_coordinator = False
         self.is_armed = self.was_interrupted = False
         self._listen()
 
     def close(self) -> None:
-        sockets, self._sockets = self._sockets, []
+        sockets = self._sockets
+        self._sockets = []
         for open_socket in sockets:
             with suppress(OSError), open_socket:
                 open_socket.shutdown(socket.SHUT_RDWR)
@@ -62,7 +66,8 @@ class Relay:
         is_for_join = self._has_coordinator and api == METADATA and TOPIC.encode() in request
         if not self.is_armed or not (is_for_join or api == JOIN_GROUP):  # it may have had the metadata already
             return False
-        self.is_armed, self.was_interrupted = False, True
+        self.is_armed = False
+        self.was_interrupted = True
         self.close()
         time.sleep(OUTAGE_S)
         self._listen()

@@ -80,7 +80,9 @@ def kafka_nodes(directory: Path) -> Nodes[BrokerProcess]:
     ports = {id: free_port() for id in NODES}
     for id, port in ports.items():
         node = ApacheKafka(directory / str(id), _settings(id, ports))
-        node.controller_address, node.cluster_id, node.features = f"127.0.0.1:{port}", CLUSTER_ID, SHARED_FEATURES
+        node.controller_address = f"127.0.0.1:{port}"
+        node.cluster_id = CLUSTER_ID
+        node.features = SHARED_FEATURES
         node.quorum = ("--standalone",) if id == 1 else ("--no-initial-controllers",)
         nodes[id] = node
     return Nodes(nodes)

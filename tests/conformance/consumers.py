@@ -31,7 +31,8 @@ from tests.conformance.asking import Ask, Topic
 from tests.conformance.members import MEMBER_ID_REQUIRED, Group
 from tests.conformance.running import SETTINGS
 
-LEAVES, AWAY = -1, -2
+LEAVES = -1
+AWAY = -2
 GROUP_RESOURCE = 32
 ME = "member-a"
 

@@ -33,7 +33,8 @@ class Recordings:
 
     def mismatches(self, names: Iterable[str]) -> list[str]:
         """Return a message for each scenario without a recording, and for each recording without a scenario."""
-        scenarios, recorded = set(names), set(self._transcripts)
+        scenarios = set(names)
+        recorded = set(self._transcripts)
         return [
             *(f"{name} has no recording. Run `{COMMAND} {name}`." for name in sorted(scenarios - recorded)),
             *(f"{name} is no scenario any more. Run `{COMMAND} {name}`." for name in sorted(recorded - scenarios)),
@@ -41,7 +42,8 @@ class Recordings:
 
     def save(self, new: dict[str, Transcript], scenarios: Iterable[Scenario]) -> None:
         """Store the new transcripts, keep those of the other scenarios, and delete those that have no scenario."""
-        known, self._transcripts = self._transcripts | new, {}
+        known = self._transcripts | new
+        self._transcripts = {}
         files: dict[Path, list[str]] = {}
         for scenario in sorted(scenarios, key=lambda scenario: scenario.name):
             if scenario.name in known:

@@ -49,7 +49,8 @@ SETTINGS = {
 # Kafka looks now and then for transactions that took too long.
 KAFKA_SETTINGS = {**SETTINGS, "node.id": "1", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "200"}
 MOLDAU_SETTINGS = {**SETTINGS, "node.id": "1"}  # acks=all means synced, the default
-SIDE_BY_SIDE, MOST_WAITING = 4, 32
+SIDE_BY_SIDE = 4
+MOST_WAITING = 32
 
 
 class Told(NamedTuple):
@@ -81,7 +82,8 @@ def tell_all(scenarios: list[Scenario], new_ask: Callable[[str], Ask]) -> dict[s
     """Run scenarios side by side, and then those that need to be alone."""
 
     def tell(one: Scenario) -> Told:
-        begun, failure = time.monotonic(), ""
+        begun = time.monotonic()
+        failure = ""
         ask = new_ask(one.name)
         try:
             with closing(ask):

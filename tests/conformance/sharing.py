@@ -38,7 +38,8 @@ class ShareGroup:
     """A group with a topic. `settings` are written without `share.`, and with '_' for '.'."""
 
     def __init__(self, ask: Ask, partitions: int = 1, **settings: object) -> None:
-        self.ask, self.name = ask, ask.name()
+        self.ask = ask
+        self.name = ask.name()
         settings = {"auto_offset_reset": "earliest", "record_lock_duration_ms": LOCK_MS, **settings}
         # Before the topic is created: a broker that knows the topic also knows these.
         configure_group(ask.wire, self.name, {f"share.{key.replace('_', '.')}": settings[key] for key in settings})
@@ -113,7 +114,8 @@ class Session:
 
     def __init__(self, group: ShareGroup, member: str = ME, version: int = 2) -> None:
         self.ask, self.wire, self.version = group.ask, group.ask.another(), version
-        self.topic, self.partitions = group.topic, [0]
+        self.topic = group.topic
+        self.partitions = [0]
         self.epoch = 0
         self._ids = {"group_id": group.name, "member_id": member}
 

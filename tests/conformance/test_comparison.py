@@ -19,7 +19,8 @@ from tests.conformance.recorded import COMMAND, Recordings
 from tests.conformance.suite import load_scenarios
 
 SCENARIOS = load_scenarios()
-BEGUN_MS, SENT_MS = 1_700_001_200_000, 1_700_000_000_000
+BEGUN_MS = 1_700_001_200_000
+SENT_MS = 1_700_000_000_000
 
 
 def test_each_scenario_has_a_recording_and_each_recording_a_scenario() -> None:
@@ -77,7 +78,8 @@ def test_every_differing_value_is_found(kafka: Any, moldau: Any, expected: list[
 
 @pytest.mark.parametrize("change", [{"scenario": "fetch"}, {"at": "1.a[0].code"}, {"kafka": 3}, {"moldau": 3}])
 def test_a_deviation_covers_only_its_scenarios_places_and_values(change: dict[str, Any]) -> None:
-    listed, found = [Difference("produce_*", "*.a[0].b", 1, 2)], Difference("produce_one", "1.a[0].b", 1, 2)
+    listed = [Difference("produce_*", "*.a[0].b", 1, 2)]
+    found = Difference("produce_one", "1.a[0].b", 1, 2)
     other = found._replace(**change)
     assert unlisted([found, other], listed) == [other]
 

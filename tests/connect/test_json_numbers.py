@@ -30,7 +30,8 @@ def test_exact_numbers_are_the_same_on_every_path(text: str) -> None:
 
 
 def test_a_number_is_the_same_among_few_and_many_fractions() -> None:
-    converter, rng = JsonConverter({"schemas.enable": "false"}), random.Random(1)
+    converter = JsonConverter({"schemas.enable": "false"})
+    rng = random.Random(1)
     converter.exact_numbers = True
     for _ in range(2000):
         whole, fraction = (rng.randrange(10 ** rng.randint(1, 12)) for _ in range(2))
@@ -46,14 +47,16 @@ def test_other_sinks_get_floats() -> None:
 
 
 def test_non_finite_floats_are_strings_as_in_kafka_connect() -> None:
-    plain, typed = JsonConverter({"schemas.enable": "false"}), JsonConverter({})
+    plain = JsonConverter({"schemas.enable": "false"})
+    typed = JsonConverter({})
     assert plain.encode({"a": math.nan, "b": None}, None) == b'{"a":"NaN","b":null}'
     assert plain.encode([math.inf, -math.inf], None) == b'["Infinity","-Infinity"]'
     assert typed.decode(typed.encode({"a": -math.inf}, None)).value == {"a": -math.inf}
 
 
 def test_a_decimal_is_written_with_the_scale_of_its_schema() -> None:
-    converter, schema = JsonConverter({}), Schema("decimal", scale=2)
+    converter = JsonConverter({})
+    schema = Schema("decimal", scale=2)
     assert converter.decode(converter.encode(Decimal("1.5"), schema)).value == Decimal("1.5")
     mixed = [Decimal("1.5"), Decimal("0.125")]
     assert converter.decode(converter.encode(mixed, None)).value == mixed

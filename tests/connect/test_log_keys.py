@@ -70,7 +70,8 @@ def test_a_source_marks_its_own_keys_only_where_fields_may_be_missing(
     transforms: dict[str, str], is_marked: bool
 ) -> None:
     given = {"name": "journal", "connector.class": "JournaldSource", "topic": "logs", **transforms}
-    config, hosts = validate_config(given, WorkerSettings({})), ["web1", "web2"]
+    config = validate_config(given, WorkerSettings({}))
+    hosts = ["web1", "web2"]
     with config.open_converters({}):
         conversion = SourceConversion(config, WorkerTask("journal-0", lambda _: None, Backoff(1, 1)))
         records, _ = conversion.convert([SourceRecord("logs", {**LINE, "host": host}, host) for host in hosts])

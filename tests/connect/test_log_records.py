@@ -36,7 +36,8 @@ def steps(*settings: dict[str, str]) -> dict[str, str]:
     return {"transforms": ",".join(map(str, range(len(settings)))), **own}
 
 
-JSON, UNPARSED = {"parser": "json"}, {"value.converter": "StringConverter"}
+JSON = {"parser": "json"}
+UNPARSED = {"value.converter": "StringConverter"}
 RESHAPE = {"type": "ReplaceField$Value", "renames": "timestamp:at,message:text", "exclude": "file"}
 REKEY = {"type": "ValueToKey", "fields": "text"}, {"type": "ExtractField$Key", "field": "text"}
 PARSE = {"type": "Parse", "parser": "json"}

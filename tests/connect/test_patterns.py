@@ -15,7 +15,8 @@ from moldau.connect.patterns import Pattern, PatternTimeout
 from moldau.connect.transforms import Record
 from tests.support.apps.log_transforms import chain_of
 
-SLOW, SLOW_TEXT = r"(a|aa)+$", "a" * 80 + "!"
+SLOW = r"(a|aa)+$"
+SLOW_TEXT = "a" * 80 + "!"
 
 
 def test_named_groups_work_in_java_and_python_syntax() -> None:
@@ -65,7 +66,8 @@ def test_both_engines_find_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_timeouts_shorten_the_limit_until_they_stop() -> None:
     now = [100.0]
-    pattern, limits = Pattern("p", SLOW, 24, clock=lambda: now[0]), []
+    pattern = Pattern("p", SLOW, 24, clock=lambda: now[0])
+    limits = []
     for pause in (0, 0, 0, 11):
         now[0] += pause
         with pytest.raises(PatternTimeout) as raised:
@@ -77,7 +79,8 @@ def test_timeouts_shorten_the_limit_until_they_stop() -> None:
 
 @pytest.mark.slow
 def test_other_threads_run_during_a_slow_match() -> None:
-    pattern, ended = Pattern("p", SLOW, 200), threading.Event()
+    pattern = Pattern("p", SLOW, 200)
+    ended = threading.Event()
     pattern.match("a" * 80)
 
     def match() -> None:
@@ -85,7 +88,8 @@ def test_other_threads_run_during_a_slow_match() -> None:
             pattern.match(SLOW_TEXT)
         ended.set()
 
-    interval, thread = sys.getswitchinterval(), threading.Thread(target=match)
+    interval = sys.getswitchinterval()
+    thread = threading.Thread(target=match)
     sys.setswitchinterval(1000)  # now this thread continues only if the other one releases the GIL
     try:
         thread.start()

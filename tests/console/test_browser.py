@@ -118,7 +118,8 @@ def user(served: Served, chromium: Chromium, cookies: Path, request: pytest.Fixt
 
 
 def test_a_topic_is_created_changed_and_deleted_from_the_browser(served: Served, user: Visitor) -> None:
-    name, page = f"made-{user.suffix}", user.page
+    name = f"made-{user.suffix}"
+    page = user.page
     user.open("topics")
     user.act("Create a topic", "Create", "was created", name=name, partitions="2", retention="7 d")
     user.act("Add partitions", "Add partitions", f"{name} has 3 partitions now.")
@@ -136,7 +137,8 @@ def test_a_topic_is_created_changed_and_deleted_from_the_browser(served: Served,
 
 
 def test_topics_that_are_chosen_are_deleted_after_a_review(served: Served, user: Visitor) -> None:
-    names, page = [f"old-{user.suffix}-{number}" for number in range(2)], user.page
+    names = [f"old-{user.suffix}-{number}" for number in range(2)]
+    page = user.page
     for name in names:
         make_topic(served.broker.bootstrap, name, 1)
     user.open(f"topics?q=old-{user.suffix}")
@@ -151,7 +153,8 @@ def test_topics_that_are_chosen_are_deleted_after_a_review(served: Served, user:
 
 
 def test_records_are_written_resent_and_deleted(served: Served, user: Visitor) -> None:
-    name, page = f"letters-{user.suffix}", user.page
+    name = f"letters-{user.suffix}"
+    page = user.page
     make_topic(served.broker.bootstrap, name, 1)
     user.open(f"topics/{name}/produce")
     form = page.locator("main form.panel").last

@@ -37,7 +37,8 @@ GROUPS = scale.amount("console_groups", test=10, prove=200)
 ROUNDS = scale.amount("console_rounds", test=1, prove=30)
 TAIL_S = scale.amount("console_tail_s", test=1, prove=20)
 MAP_LOADS = scale.amount("console_map_loads", test=1, prove=9)
-BATCH, BATCHES_PER_S = 1000, scale.amount("console_batches_per_s", test=5, prove=100)
+BATCH = 1000
+BATCHES_PER_S = scale.amount("console_batches_per_s", test=5, prove=100)
 PAGES = (
     "overview",
     "topics",
@@ -53,8 +54,12 @@ PAGES = (
     "quotas",
 )
 
-MEDIAN_MS, CLICK_MS, ROWS_PER_S, RATE_KEPT = 100, 200, 50, 0.95
-MAP_NODES, MAP_MS = scale.amount("console_map_nodes", test=40, prove=200), 1000
+MEDIAN_MS = 100
+CLICK_MS = 200
+ROWS_PER_S = 50
+RATE_KEPT = 0.95
+MAP_NODES = scale.amount("console_map_nodes", test=40, prove=200)
+MAP_MS = 1000
 
 
 @pytest.fixture(scope="module")
@@ -139,7 +144,8 @@ def test_a_large_map_loads_with_all_its_nodes(
     broker: MoldauBroker, chromium: Chromium, tmp_path: Path, result: Result
 ) -> None:
     """One pipeline with many crossings. The time is from the request until the browser has loaded the page."""
-    names, chance = [f"map-{number}" for number in range(MAP_NODES // 2)], random.Random(1)
+    names = [f"map-{number}" for number in range(MAP_NODES // 2)]
+    chance = random.Random(1)
     make_topics(broker.bootstrap, names)
     with BrokerPool(Connection.build(broker.bootstrap, "")) as brokers:
         for name in names:
@@ -176,13 +182,16 @@ class Load(threading.Thread):
 
     def rate(self, seconds: float) -> float:
         """Records a second over some time from now."""
-        before, began = self.batches, time.monotonic()
+        before = self.batches
+        began = time.monotonic()
         self.stopping.wait(seconds)
         return (self.batches - before) * BATCH / (time.monotonic() - began)
 
 
 def test_a_live_tail_of_a_busy_topic_slows_nobody(console: Console, broker: MoldauBroker, result: Result) -> None:
-    load, browser, clicks = Load(broker), Browser(console, broker), Browser(console, broker)
+    load = Load(broker)
+    browser = Browser(console, broker)
+    clicks = Browser(console, broker)
     load.start()
     alone = load.rate(TAIL_S)
     rows, progress, began = 0, {"skipped": 0}, time.monotonic()
@@ -201,7 +210,8 @@ def test_a_live_tail_of_a_busy_topic_slows_nobody(console: Console, broker: Mold
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     times: list[float] = []
-    before, with_tail = load.batches, time.monotonic()
+    before = load.batches
+    with_tail = time.monotonic()
     while time.monotonic() - began < TAIL_S:
         times.append(clicks.took_ms("topics"))
         time.sleep(0.2)

@@ -120,7 +120,8 @@ def test_the_secure_broker_serves_clients_that_log_in(image: Image, network: Net
     services = resolved("secure.yaml")["services"]
     project = Project(network, image, services)
     project.up("registry", "console")
-    broker, settings = project.containers["moldau"], network.volume("settings")
+    broker = project.containers["moldau"]
+    settings = network.volume("settings")
     # The registry's login is the administrator's.
     admin = {"MOLDAU_COMMAND_CONFIG": "/etc/moldau/registry.properties"}
     outside = network.add("outside", Spec(image, admin, {"/etc/moldau": Mount(settings)}, host_network=True))
@@ -129,7 +130,8 @@ def test_the_secure_broker_serves_clients_that_log_in(image: Image, network: Net
     assert outside.call("moldau", "topic", "list", MOLDAU_COMMAND_CONFIG="/etc/moldau/console.properties").returncode
     assert "moldau-backup.json" in broker.output("sh", "-c", f"moldau backup - --data-dir {DATA} | tar t")
     assert 'topic="orders"' in broker.get("http://moldau:9644/metrics")
-    subjects, trust = "https://localhost:8081/subjects", ["--cacert", str(settings / "ca.pem")]
+    subjects = "https://localhost:8081/subjects"
+    trust = ["--cacert", str(settings / "ca.pem")]
     wait_for_page(outside, subjects, "[]", *trust, "-u", f"admin:{PASSWORD}")
     assert outside.get(subjects, *trust).endswith("401")
     assert NO_SCHEMAS in console_page(outside, CONSOLE, "schemas", PASSWORD, tmp_path)

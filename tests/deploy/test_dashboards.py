@@ -154,7 +154,8 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SSL",
         }
         node.more_listeners.append(f"SECURE://127.0.0.1:{free_port()}")
-    connect, streams = free_port(), free_port()
+    connect = free_port()
+    streams = free_port()
     (directory / "lines").write_text("not json\n" * 5)
     source = {"name": "lines", "connector.class": "FileStreamSource", "file": str(directory / "lines")}
     (directory / "lines.json").write_text(json.dumps({**source, "topic": "lines", "parser": "json"}))

@@ -28,7 +28,9 @@ def as_process(word: str) -> list[str]:
 
 
 def test_it_gets_healthy_serves_and_stops(tmp_path: Path) -> None:
-    port, controller_port, log = free_port(), free_port(), tmp_path / "broker.log"
+    port = free_port()
+    controller_port = free_port()
+    log = tmp_path / "broker.log"
     environment = {
         **clean_environment(),
         "KAFKA_NODE_ID": "7",

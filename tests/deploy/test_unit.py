@@ -22,7 +22,8 @@ from tests.support.deploy.containers import Container, Mount, Network, Spec
 from tests.support.deploy.deploy_files import DEPLOY
 from tests.support.deploy.image import checkout
 
-BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
+BROKER = DEPLOY / "moldau.service"
+BACKUP = DEPLOY / "moldau-backup.service"
 INSTANCE = DEPLOY / "moldau@.service"
 PLATFORM = DEPLOY / "moldau-up@.service"
 UNITS = sorted(DEPLOY.glob("*.service"))
@@ -98,7 +99,8 @@ def test_the_broker_unit_has_notify_a_file_limit_and_a_state_directory() -> None
 
 
 def test_an_instance_is_a_broker_with_places_of_its_own() -> None:
-    broker, instance = service(BROKER), service(INSTANCE)
+    broker = service(BROKER)
+    instance = service(INSTANCE)
     different = {name: values for name, values in instance.items() if values != broker.get(name)}
     assert different == {
         "ExecStart": [
@@ -153,8 +155,10 @@ def test_the_backup_saves_the_brokers_directory(tmp_path: Path) -> None:
 
 def start_unit(network: Network, unit: Path, host: str, files: dict[str, str]) -> Container:
     """Run a unit's command on a machine with `files` in /etc/moldau, and with the folders that systemd creates."""
-    settings, credentials_path = service(unit), f"/run/credentials/{unit.name}"
-    etc, credentials = network.volume(f"{host}-etc"), network.volume(f"{host}-credentials", DYNAMIC_USER, mode=0o500)
+    settings = service(unit)
+    credentials_path = f"/run/credentials/{unit.name}"
+    etc = network.volume(f"{host}-etc")
+    credentials = network.volume(f"{host}-credentials", DYNAMIC_USER, mode=0o500)
     for name, text in files.items():
         (etc / name).write_text(text)
     (etc / "secrets.properties").chmod(0o600)

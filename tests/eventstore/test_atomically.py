@@ -81,7 +81,8 @@ def test_a_course_takes_no_more_than_its_limit(run: Run, partitions: int) -> Non
 @both_layouts
 def test_two_transactions_that_each_read_what_the_other_writes_do_not_both_commit(run: Run, partitions: int) -> None:
     async def case(logs: Logs) -> None:
-        have_read, waited = asyncio.Barrier(2), set()
+        have_read = asyncio.Barrier(2)
+        waited = set()
 
         async def withdraw(name: str, tx: Transaction) -> None:
             total = sum([(await tx.load(ACCOUNTS, each))[0].balance for each in (A, B)])

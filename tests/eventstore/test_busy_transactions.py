@@ -22,7 +22,8 @@ ACCOUNTS = 6
 
 @pytest.mark.slow
 def test_two_busy_stores_keep_a_serial_order(run: Run) -> None:
-    done, refused = set[str](), set[str]()
+    done = set[str]()
+    refused = set[str]()
 
     async def write(store: Store, name: str) -> None:
         random = Random(name)

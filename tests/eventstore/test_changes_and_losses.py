@@ -109,7 +109,8 @@ def test_a_process_state_with_a_renamed_field_is_rebuilt(old: type, new: type) -
 
 def test_a_deleted_topic_of_processes_is_reported() -> None:
     async def main() -> None:
-        log, manager = MemoryLog(), reminders(Before, "amount")
+        log = MemoryLog()
+        manager = reminders(Before, "amount")
         async with Store("bills", EVENTS, log=log) as store:
             await store.append("a", [Billed(1)])
             await manager.run(store, once=True)
@@ -127,7 +128,9 @@ def test_a_deleted_topic_of_processes_is_reported() -> None:
 
 @pytest.mark.slow
 def test_a_deleted_parking_topic_is_reported(store_broker: InProcessBroker) -> None:
-    connection, topic, seen = connection_to(store_broker.port), f"bills-{uuid.uuid4().hex[:8]}", list[int]()
+    connection = connection_to(store_broker.port)
+    topic = f"bills-{uuid.uuid4().hex[:8]}"
+    seen = list[int]()
     mail = subscription(lambda recorded: seen.append(6 // recorded.event.amount))
 
     async def main() -> None:
@@ -149,7 +152,9 @@ def test_a_deleted_parking_topic_is_reported(store_broker: InProcessBroker) -> N
 
 def test_events_that_were_parked_in_an_earlier_topic_are_not_listed() -> None:
     async def main() -> None:
-        mail, old, new = subscription(lambda _: 1 // 0), MemoryLog(), MemoryLog()
+        mail = subscription(lambda _: 1 // 0)
+        old = MemoryLog()
+        new = MemoryLog()
         async with Store("bills", EVENTS, log=old) as store:
             await store.append("a", [Billed(1)])
             await mail.run(store, once=True)
@@ -171,7 +176,9 @@ class StrictLog(MemoryLog):
 
 
 def test_readers_that_stop_at_the_end_notice_a_restored_log(tmp_path: Path) -> None:
-    url, view, mail = f"sqlite:///{tmp_path}/view.db", Projection("bills", []), subscription(lambda _: None)
+    url = f"sqlite:///{tmp_path}/view.db"
+    view = Projection("bills", [])
+    mail = subscription(lambda _: None)
     view.on(Billed)(lambda *_: None)
 
     async def main() -> None:

@@ -51,7 +51,9 @@ def quick_checks(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_an_outage_is_logged_and_reported_until_it_ends(
     kind: str, store_broker: InProcessBroker, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    topic, view, mail = f"watched-{kind}", Projection("sums", []), Subscription("sums")
+    topic = f"watched-{kind}"
+    view = Projection("sums", [])
+    mail = Subscription("sums")
     view.on(Deposited)(lambda _database, _recorded: None)
     mail.on(Deposited)(lambda _recorded: None)
     log = UnreachableLog(connection_to(store_broker.port), topic)
@@ -82,7 +84,8 @@ def test_an_outage_is_logged_and_reported_until_it_ends(
 
 
 def test_a_leader_change_is_no_outage(caplog: pytest.LogCaptureFixture) -> None:
-    log, reports = ElectingLog(), list[PipelineError | None]()
+    log = ElectingLog()
+    reports = list[PipelineError | None]()
 
     async def main() -> None:
         watching = asyncio.create_task(cluster_watch.watch(log, "t", "view sums", reports.append))

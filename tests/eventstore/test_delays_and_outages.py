@@ -41,7 +41,8 @@ def test_the_end_includes_events_after_an_open_transaction(start: str, expected:
         async with Store("t", EVENTS, log=(log := BlockedLog())) as store:
             for amount in (1, 2):
                 await store.append("a", [Deposited(amount)])
-                log.is_blocked, log.polls = True, 0
+                log.is_blocked = True
+                log.polls = 0
                 await mail.run(store, once=True)
         assert seen == expected
 
@@ -59,7 +60,10 @@ class LeaderlessLog(MemoryLog):
 
 
 def test_a_projection_outlasts_outages_and_counts_each_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    tries, applied, log, view = list[int](), list[int](), LeaderlessLog(), Projection("view", [])
+    tries = list[int]()
+    applied = list[int]()
+    log = LeaderlessLog()
+    view = Projection("view", [])
 
     class Instant(Backoff):
         def failed(self) -> float:

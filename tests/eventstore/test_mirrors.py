@@ -58,7 +58,9 @@ class Shop:
     """A store with a projection, a subscription and a process manager."""
 
     def __init__(self, directory):
-        self.directory, self.projected, self.handled = directory, [], []
+        self.directory = directory
+        self.projected = []
+        self.handled = []
         self.view = Projection("view", tables=[Table("unused", MetaData(), Column("amount", Integer))])
         self.view.on(Paid)(lambda _database, recorded: self.projected.append(recorded.event.amount))
         self.mails = Subscription("mails")
@@ -230,7 +232,8 @@ def test_each_part_names_its_repair_after_a_forced_promotion(tmp_path, source, t
 
 
 def test_events_whose_key_record_is_lost_can_be_read_and_forgotten(tmp_path, source, target, monkeypatch):
-    shop, held = Shop(tmp_path), [("shop-keys", 0), ("shop-keys", 1)]
+    shop = Shop(tmp_path)
+    held = [("shop-keys", 0), ("shop-keys", 1)]
     hold_back(monkeypatch, *held)
 
     async def add_name(address, name):

@@ -25,7 +25,8 @@ AMOUNTS = Decider(list, lambda *_: [], lambda amounts, event: [*amounts, event.a
 
 @pytest.fixture(scope="module", params=["moldau", pytest.param("kafka", marks=pytest.mark.prove)])
 def broker(request, tmp_path_factory):
-    directory, process = tmp_path_factory.mktemp("broker"), None
+    directory = tmp_path_factory.mktemp("broker")
+    process = None
     if request.param == "kafka":
         requirements.need_peer()
         process = peer.ApacheKafka(directory, {"transaction.state.log.num.partitions": "1"})
@@ -64,7 +65,8 @@ def test_caches_and_positions_notice_it(broker, new_store, tmp_path):
                 assert await indexed.load(DOUBLING, "a") == await appender.load(DOUBLING, "a") == (1010, 2)
             assert await store.load(DOUBLING, "a") == (1010, 2)
             assert await store.load(AMOUNTS, "a") == ([10, 1000], 2)
-            kept, lost = await anext(live), await anext(live)
+            kept = await anext(live)
+            lost = await anext(live)
             positions = [lost.position, await store.end(), *[each.position async for each in store.read("a", after=1)]]
             replace_doomed_event(broker, new_store)
 
@@ -90,7 +92,8 @@ def test_only_the_subscribers_that_depend_on_lost_events_stop(broker, new_store)
     async def case():
         async with new_store() as store, aclosing(store.subscribe()) as live:
             await with_doomed_event(broker, store)
-            kept, lost = await anext(live), await anext(live)
+            kept = await anext(live)
+            lost = await anext(live)
             replace_doomed_event(broker, new_store)
             async with aclosing(store.subscribe(after=kept.position)) as valid:
                 subscribers = [valid, live, store.subscribe(after=lost.position)]
@@ -171,7 +174,8 @@ def test_a_reader_stops_if_events_that_it_has_hidden_return(broker, new_store):
 
 
 def test_a_trimmed_parking_topic_is_no_restore(broker, new_store):
-    seen, mail = [], Subscription("mail")
+    seen = []
+    mail = Subscription("mail")
     mail.on(Deposited)(lambda recorded: seen.append(recorded.event.amount))
 
     async def case(amount):

@@ -300,7 +300,8 @@ def test_invalid_calls_are_rejected_at_once() -> None:
 
 
 def test_appends_and_views_are_one_trace(run: Run, tmp_path: Path) -> None:
-    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
 
     async def case(logs: Logs) -> None:

@@ -58,7 +58,8 @@ def test_a_repeated_command_needs_no_state(run: Run) -> None:
 
 def test_events_carry_metadata_and_their_cause(run: Run) -> None:
     async def case(logs: Logs) -> None:
-        name, id = uuid.uuid4(), uuid.uuid4()
+        name = uuid.uuid4()
+        id = uuid.uuid4()
         async with Store("t", EVENTS, log=logs()) as store:
             with event_context(user="ann", address="::1"):
                 await store.append(name, [Opened("Ann")], id=id, metadata={"user": "änn", "none": None})

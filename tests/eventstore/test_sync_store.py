@@ -72,7 +72,8 @@ def test_threads_share_a_store_without_with(store_broker: InProcessBroker) -> No
 
 
 def test_a_transaction_runs_in_the_callers_thread_and_again_after_a_conflict() -> None:
-    log, threads = MemoryLog(), []
+    log = MemoryLog()
+    threads = []
 
     def function(tx: SyncTransaction) -> int:
         threads.append(threading.current_thread())
@@ -102,7 +103,8 @@ def test_a_transaction_runs_in_the_callers_thread_and_again_after_a_conflict() -
 
 
 def test_the_callers_context_reaches_the_events() -> None:
-    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     with SyncStore("t", EVENTS, log=MemoryLog()) as store:
         store.tracer = Tracer(provider)
@@ -141,7 +143,8 @@ def test_the_events_before_an_error_are_delivered() -> None:
 
 
 def test_a_subscriber_gets_new_events_until_the_store_closes() -> None:
-    log, received = MemoryLog(), threading.Event()
+    log = MemoryLog()
+    received = threading.Event()
 
     def follow() -> None:
         for _ in store.subscribe():
@@ -156,7 +159,8 @@ def test_a_subscriber_gets_new_events_until_the_store_closes() -> None:
 
 
 def test_a_projection_runs_in_the_foreground_or_the_background(tmp_path: Path) -> None:
-    url, applied = f"sqlite:///{tmp_path}/view.db", threading.Event()
+    url = f"sqlite:///{tmp_path}/view.db"
+    applied = threading.Event()
     with SyncStore("t", EVENTS, log=MemoryLog()) as store:
         store.append("a", [Opened("Ann"), Deposited(1)])
         store.run(BALANCES.run, url, once=True)

@@ -44,13 +44,16 @@ def test_transfers_are_serializable_and_happen_once(first: int, result: Result) 
 @pytest.mark.slow
 @pytest.mark.parametrize("fate", ["frozen", *only_in_prove("killed")])
 def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate: str) -> None:
-    world, times, commit = StoreWorld(0), dict[str, float](), TransactionalProducer.commit
+    world = StoreWorld(0)
+    times = dict[str, float]()
+    commit = TransactionalProducer.commit
     world.partitions = 4
 
     async def stop(producer: TransactionalProducer) -> None:
         if not times:
             times["stopped"] = world.timeline.now_ms
-            victim.ended, victim.resumes_ms = fate == "killed", world.timeline.now_ms + 8000
+            victim.ended = fate == "killed"
+            victim.resumes_ms = world.timeline.now_ms + 8000
             world.spawn(partial(transfer, "other"))
             await asyncio.sleep(0)
         await commit(producer)
@@ -71,7 +74,8 @@ def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate:
 
 @pytest.mark.slow
 def test_transactions_that_hold_each_others_streams_all_commit() -> None:
-    world, done = StoreWorld(0), list[int]()
+    world = StoreWorld(0)
+    done = list[int]()
     world.partitions = 4
 
     async def crosswise(number: int, tx: Transaction) -> None:

@@ -34,7 +34,8 @@ def test_each_command_is_decided_once() -> None:
 
 
 def test_an_outage_fails_the_whole_queue_and_no_later_writer() -> None:
-    turns, attempts = WriteQueues(), []
+    turns = WriteQueues()
+    attempts = []
 
     async def write() -> None:
         async with turns.take("a"):

@@ -26,7 +26,8 @@ FIELDS = ("pod", "container", "stream", "message", "http_status")
     [pytest.param(FakeSearch, 1, marks=pytest.mark.external), pytest.param(OpenSearch, 2, marks=pytest.mark.prove)],
 )
 def test_each_record_is_indexed_once(tmp_path: Path, server: type[FakeSearch | OpenSearch], runs: int) -> None:
-    project, pods = copy_of("container_search", tmp_path), str(tmp_path / "pods")
+    project = copy_of("container_search", tmp_path)
+    pods = str(tmp_path / "pods")
     with server() as search:
         for _ in range(runs):
             sample(project, pods)

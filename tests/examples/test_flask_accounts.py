@@ -21,7 +21,8 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "flask_accounts"
 
 @pytest.mark.external
 def test_concurrent_transfers_neither_overdraw_nor_repeat(tmp_path: Path) -> None:
-    data, port = tmp_path / "data", free_port()
+    data = tmp_path / "data"
+    port = free_port()
 
     def balance(name: str) -> int | None:
         with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/accounts/{name}", timeout=60) as response:

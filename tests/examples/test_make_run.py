@@ -33,7 +33,8 @@ ODD_LINES = b"""2031-01-01 00:00:00 ERROR from the future
 
 @pytest.mark.timeout(300)
 def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> None:
-    data, log = tmp_path / "data", tmp_path / "odd.log"
+    data = tmp_path / "data"
+    log = tmp_path / "odd.log"
     log.write_bytes(ODD_LINES)
     files = f"--set=connectors.log-files.file={tmp_path}/missing,{log},{data}/logs"
     drain = "--set=up.drain.timeout.ms=60000"  # the counts below need a complete drain

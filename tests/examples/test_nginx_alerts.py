@@ -15,7 +15,8 @@ pytestmark = pytest.mark.external
 
 
 def test_the_bad_minute_is_reported(tmp_path: Path) -> None:
-    project, log = copy_of("nginx_alerts", tmp_path), tmp_path / "access.log"
+    project = copy_of("nginx_alerts", tmp_path)
+    log = tmp_path / "access.log"
     lines = sample(project).splitlines(keepends=True)
     log.write_text("".join([*lines[:30], "not a request\n", *lines[30:]]))
     with WebServer() as webhook:

@@ -71,7 +71,8 @@ def test_its_own_tests_pass() -> None:
 
 @pytest.mark.timeout(300)
 def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> None:
-    data, key = tmp_path / "data", str(uuid.uuid4())
+    data = tmp_path / "data"
+    key = str(uuid.uuid4())
     with started(data, payment_s=900) as ask:
         assert ask("POST", "/stock/tea", {"quantity": 3})[0] == 200
         status, placed = ask("POST", "/orders/1", ANN, key)
@@ -111,7 +112,8 @@ def test_an_open_page_follows_its_order_across_a_restart(tmp_path: Path) -> None
     output = tmp_path / "up.out"
     with Chromium() as browser, browser.tab() as tab:
         with started(tmp_path / "data", 900, "--watch", project=project) as ask:
-            order, status = f"http://127.0.0.1:{ask.port}/orders/1", tab.page.get_by_role("status")
+            order = f"http://127.0.0.1:{ask.port}/orders/1"
+            status = tab.page.get_by_role("status")
             tab.page.goto(f"{order}/page")
             expect(status).to_have_text("not placed")
             ask("POST", "/stock/tea", {"quantity": 3})

@@ -32,7 +32,8 @@ def is_open(port: int) -> bool:
     "kind", [pytest.param("fake", marks=pytest.mark.external), pytest.param("real", marks=pytest.mark.prove)]
 )
 def test_messages_are_stored_redacted(tmp_path: Path, kind: str) -> None:
-    project, port = copy_of("syslog_archive", tmp_path / "project"), free_port()
+    project = copy_of("syslog_archive", tmp_path / "project")
+    port = free_port()
     logger = [need("logger"), "--tcp", "--server", "127.0.0.1", "--port", str(port), "--prio-prefix", "--tag", "shop"]
     with FakeS3() if kind == "fake" else S3Server(tmp_path / "store") as store, project.cleaned_up():
         login = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}

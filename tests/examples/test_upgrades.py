@@ -77,7 +77,8 @@ def ask(url: str, body: bytes | None = None, method: str | None = None, **header
 
 def secured_broker(old: Version, today: Version, directory: Path) -> None:
     old.run_and_keep_data()
-    log, files = directory / "broker.log", ["-c", "server.properties", "-c", old.data / "own.properties"]
+    log = directory / "broker.log"
+    files = ["-c", "server.properties", "-c", old.data / "own.properties"]
     with today.process(log, "-m", "moldau", "serve", *files) as broker:
         address = announced(log, broker, r"moldau is ready: SASL_SSL://(\S+)\s")
         red = ["-b", address, "--command-config", old.data / "red.properties"]
@@ -166,7 +167,8 @@ def log_pipeline(old: Version, today: Version, directory: Path) -> None:
 
 
 def orders_service(old: Version, today: Version, directory: Path) -> None:
-    log, payment = directory / "service.log", {"Idempotency-Key": "p-1"}
+    log = directory / "service.log"
+    payment = {"Idempotency-Key": "p-1"}
     for number, version in enumerate((old, today)):
         with version.process(log, "run.py", "--port", 0, "--data-dir", old.data) as service:
             orders = announced(log, service, r"orders at (\S+),")
@@ -206,7 +208,8 @@ def flask_accounts(old: Version, today: Version, directory: Path) -> None:
 
 
 def nginx_alerts(old: Version, today: Version, directory: Path) -> None:
-    log, lines = directory / "access.log", old.python("sample.py").splitlines(keepends=True)
+    log = directory / "access.log"
+    lines = old.python("sample.py").splitlines(keepends=True)
     with WebServer() as webhook:
         for version, part in ((old, lines[:130]), (today, lines[130:])):  # the upgrade is within the bad minute
             append(log, "".join(part))
@@ -299,13 +302,15 @@ def revenue(old: Version, today: Version, directory: Path) -> None:
 
 def worker_pool(old: Version, today: Version, directory: Path) -> None:
     """Jobs that were accepted or rejected before the upgrade are not delivered again."""
-    jobs, output = ("workers.py", "platform.toml"), old.data.with_name("up.out")
+    jobs = ("workers.py", "platform.toml")
+    output = old.data.with_name("up.out")
     checksums = {hashlib.sha256((old.folder / job).read_bytes()).hexdigest(): job for job in jobs}
 
     def work(version: Version, job: str, folder: str) -> list[bytes]:
         """Queue a file and a folder, which is rejected. Return all dead letters."""
         with version.up() as addresses:
-            moldau, connection = Shell(addresses["bootstrap"]), Connection.build(addresses["bootstrap"], "")
+            moldau = Shell(addresses["bootstrap"])
+            connection = Connection.build(addresses["bootstrap"], "")
             moldau("produce", "files", stdin=f"{job}\n{folder}\n".encode())
             wait_until(lambda: folder.encode() in committed_values(connection, "dlq.files"), timeout_s=PATIENCE_S)
             wait_until(lambda: moldau.json("group", "describe", "hashers")["lag"] == 0, timeout_s=PATIENCE_S)
@@ -379,7 +384,9 @@ def test_the_examples_of_each_release_are_found(release: str) -> None:
 @pytest.mark.parametrize("release", [RELEASES[1], *only_in_prove(*RELEASES[2:])])  # the first had no connectors
 @pytest.mark.parametrize("evolve", [*only_in_prove({}), {"auto.evolve": "false"}], ids=["default", "never"])
 def test_a_table_of_parsed_lines_takes_todays_records(tmp_path: Path, release: str, evolve: dict[str, str]) -> None:
-    log, database, broker = tmp_path / "app.log", tmp_path / "logs.db", MoldauBroker(tmp_path / "broker")
+    log = tmp_path / "app.log"
+    database = tmp_path / "logs.db"
+    broker = MoldauBroker(tmp_path / "broker")
     source = {"connector.class": "FileStreamSource", "file": str(log), "topic": "logs", "parser": "json"}
     sink = {"connector.class": "JdbcSink", "topics": "logs", "connection.url": f"jdbc:sqlite:{database}"}
     (tmp_path / "worker.properties").write_text("listeners=http://127.0.0.1:0\n")

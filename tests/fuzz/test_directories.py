@@ -105,7 +105,8 @@ def start_and_read(files: MemoryFiles) -> str:
 def test_a_mutated_directory_is_served_rejected_or_reported_as_damaged(result: Result) -> None:
     count = amount("directories", test=60, prove=100_000)
     seed = first_seed()
-    original, outcomes = filled(), dict.fromkeys(("served", "refused", "detected"), 0)
+    original = filled()
+    outcomes = dict.fromkeys(("served", "refused", "detected"), 0)
     for number in range(count):
         dice = random.Random(seed + number)
         files = copy.deepcopy(original)

@@ -71,7 +71,8 @@ def live_processes() -> dict[int, int]:
 
 
 def descendants(ancestor: int) -> set[int]:
-    parents, family = live_processes(), {ancestor}
+    parents = live_processes()
+    family = {ancestor}
     while children := {pid for pid, parent in parents.items() if parent in family} - family:
         family |= children
     return family - {ancestor}

@@ -85,12 +85,10 @@ def some(*acls: AclBinding) -> bool:
 
 
 def test_access_to_some_resource_needs_an_allow_that_no_deny_covers() -> None:
-    literal, prefixed, allow, deny = (
-        PatternType.LITERAL,
-        PatternType.PREFIXED,
-        AclPermissionType.ALLOW,
-        AclPermissionType.DENY,
-    )
+    literal = PatternType.LITERAL
+    prefixed = PatternType.PREFIXED
+    allow = AclPermissionType.ALLOW
+    deny = AclPermissionType.DENY
     assert not some()
     assert some(entry("a", literal, allow))
     assert not some(entry("a", literal, allow), entry("a", literal, deny))

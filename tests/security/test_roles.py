@@ -45,7 +45,8 @@ GRANTS: list[dict[str, Any]] = [
 ]
 OWN = "read write create describe describe_configs"
 PRODUCE = "write create describe"
-READ, WRITE = "read describe", "write describe"
+READ = "read describe"
+WRITE = "write describe"
 # By index in GRANTS: all that is allowed on the names of `PROBES`.
 ALLOWED = {
     0: {"topic in": READ, "group g-1": READ},

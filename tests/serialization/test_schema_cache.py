@@ -71,7 +71,8 @@ def cache(scripted: ScriptedRegistry, cache_of: CacheOf) -> SchemaCache:
 
 
 def test_no_failure_of_the_registry_makes_a_record_bad(scripted: ScriptedRegistry, cache: SchemaCache) -> None:
-    read, write = RegistryDeserializer(cache, "AVRO"), RegistrySerializer(cache, "AVRO", "t", '"int"')
+    read = RegistryDeserializer(cache, "AVRO")
+    write = RegistrySerializer(cache, "AVRO", "t", '"int"')
     working = scripted.response
     pages = [RestResponse(b"<html>", status, "text/html") for status in (200, 401, 404, 502)]
     errors = [error(500, 50001), error(429, 429), error(401, 40101), error(403, 40301), error(404, 404)]
@@ -102,7 +103,8 @@ def test_a_registry_that_hangs_does_not_block_the_caller(
 ) -> None:
     monkeypatch.setattr(lookups, "BLOCK_S", 0.01)
     scripted.released.clear()
-    read, stop = RegistryDeserializer(cache, "AVRO"), threading.Event()
+    read = RegistryDeserializer(cache, "AVRO")
+    stop = threading.Event()
     with pytest.raises(RegistryUnavailable, match="has not responded yet"):
         wait_for_registry(lambda: read(SEVEN), stop, on_wait=lambda _: stop.set())
     assert wait_for_registry(lambda: read(SEVEN), on_wait=lambda _: scripted.released.set()) == 7
@@ -110,7 +112,8 @@ def test_a_registry_that_hangs_does_not_block_the_caller(
 
 
 def test_an_unknown_id_is_bad_only_after_a_second_check(scripted: ScriptedRegistry, cache: SchemaCache) -> None:
-    read, working = RegistryDeserializer(cache, "AVRO"), scripted.response
+    read = RegistryDeserializer(cache, "AVRO")
+    working = scripted.response
     for scripted.response, delay_s, expected in [
         (error(404, 40403), 0, RegistryUnavailable),
         (error(500, 50001), 2, RegistryUnavailable),
@@ -134,7 +137,8 @@ def test_a_failing_registry_url_is_skipped_for_the_next_one(
     api.register("b", '"long"')
     given = {"schema.registry.url": f"{scripted.listener.url},{api.listener.url}", "missing.schema.recheck.ms": 0}
     for scripted.response in (error(404, 40403), error(503, 503)):
-        cache, scripted.requests = cache_of(given), 0
+        cache = cache_of(given)
+        scripted.requests = 0
         assert [cache.schema(each).parsed.text for each in (1, 2)] == ['"int"', '"long"']
         assert scripted.requests == 1
     with pytest.raises(RegistryUnavailable):  # the one that is down may have it

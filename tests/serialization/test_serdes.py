@@ -103,7 +103,8 @@ def test_avro_logical_types_and_references_interoperate_with_confluent(
     api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf
 ) -> None:
     api.register("place", PLACE)
-    cache, reference = cache_of(), ("shop.Place", "place", 1)
+    cache = cache_of()
+    reference = ("shop.Place", "place", 1)
     theirs = AvroSerializer(confluent, ConfluentSchema(AVRO, "AVRO", [ConfluentReference(*reference)]))(ORDER, CONTEXT)
     ours = RegistrySerializer(cache, "AVRO", "orders", AVRO, [SchemaReference(*reference)])(ORDER)
     assert ours == theirs
@@ -123,13 +124,15 @@ def test_avro_is_read_across_a_schema_change_as_by_confluent(
     cache = cache_of()
     first = AvroSerializer(confluent, old)({"id": 1, "gone": "x"}, CONTEXT)
     second = RegistrySerializer(cache, "AVRO", "orders", new)({"id": 2**40, "tags": ()})
-    ours, theirs = RegistryDeserializer(cache, "AVRO", reader_schema=new), AvroDeserializer(confluent, new)
+    ours = RegistryDeserializer(cache, "AVRO", reader_schema=new)
+    theirs = AvroDeserializer(confluent, new)
     expected = [{"id": 1, "tags": [1]}, {"id": 2**40, "tags": []}]
     assert [ours(first), ours(second)] == [theirs(first, CONTEXT), theirs(second, CONTEXT)] == expected
 
 
 def test_avro_bytes_have_no_length(confluent: SchemaRegistryClient, cache_of: CacheOf) -> None:
-    cache, schema = cache_of(), parse("AVRO", '"bytes"')
+    cache = cache_of()
+    schema = parse("AVRO", '"bytes"')
     theirs = AvroSerializer(confluent, '"bytes"')(b"\2a", CONTEXT)
     assert RegistrySerializer(cache, "AVRO", "orders", '"bytes"')(b"\2a") == theirs == b"\0\0\0\0\1\2a"
     assert RegistryDeserializer(cache, "AVRO")(theirs) == b"\2a"
@@ -147,7 +150,8 @@ def test_confluent_reads_our_protobuf(
     api: Api, confluent: SchemaRegistryClient, cache_of: CacheOf, normalize: bool
 ) -> None:
     api.register("place.proto", PLACE_PROTO, schemaType="PROTOBUF")
-    cache, references = cache_of({"normalize.schemas": normalize}), [SchemaReference("place.proto", "place.proto", 1)]
+    cache = cache_of({"normalize.schemas": normalize})
+    references = [SchemaReference("place.proto", "place.proto", 1)]
     data = RegistrySerializer(cache, "PROTOBUF", "orders", PROTO, references, message_name="shop.Outer.Order")(MESSAGE)
     read = ProtobufDeserializer(order_class(), {}, confluent)(data, CONTEXT)
     assert (read.id, protobuf_to_decimal(read.price), read.at.ToDatetime(UTC)) == (2**64 - 1, Decimal("-1.28"), MOMENT)
@@ -162,7 +166,8 @@ def test_we_read_the_protobuf_of_confluent(confluent: SchemaRegistryClient, cach
     message.price.MergeFromString(decimal_to_protobuf(Decimal("-1.28"), 3).SerializeToString())
     message.at.FromDatetime(MOMENT)
     message.took.FromTimedelta(timedelta(seconds=-1.5))
-    message.places["a"].city, message.places["b"].city = "Rome", ""
+    message.places["a"].city = "Rome"
+    message.places["b"].city = ""
     context = SerializationContext("orders", MessageField.VALUE, [])
     settings = {"schema.id.serializer": header_schema_id_serializer} if in_header else {}
     data = ProtobufSerializer(type(message), confluent, settings)(message, context)
@@ -205,7 +210,8 @@ def test_json_schema_is_validated_with_references_and_across_a_change(
 
 def test_null_passes_and_data_of_another_format_is_rejected(api: Api, cache_of: CacheOf) -> None:
     cache = cache_of()
-    read, write = RegistryDeserializer(cache, "PROTOBUF", "t"), RegistrySerializer(cache, "AVRO", "t", '"int"')
+    read = RegistryDeserializer(cache, "PROTOBUF", "t")
+    write = RegistrySerializer(cache, "AVRO", "t", '"int"')
     assert (read(None), write(None), api.get("/subjects")) == (None, None, [])
     for data, problem in [
         (b"", "has only 0 bytes"),
@@ -227,7 +233,9 @@ def test_a_damaged_payload_raises_nothing_but_invalid_data(api: Api, cache_of: C
         "PROTOBUF": (PROTO, ["place.proto"], MESSAGE, "shop.Outer.Order"),
         "JSON": ("{}", [], ORDER, ""),
     }[kind]
-    cache, random, invalid = cache_of(), Random(1), 0
+    cache = cache_of()
+    random = Random(1)
+    invalid = 0
     references = [SchemaReference(name, name, 1) for name in names]
     data = RegistrySerializer(cache, kind, "t", text, references, message_name=message)(value)
     assert data is not None

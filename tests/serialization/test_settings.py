@@ -54,7 +54,8 @@ def test_the_name_strategy_chooses_the_subject() -> None:
         "key.subject.name.strategy": "io.confluent.kafka.serializers.subject.RecordNameStrategy",
         "value.subject.name.strategy": "TopicRecordNameStrategy",
     }
-    default, chosen = SerializerSettings.parse(URL), SerializerSettings.parse(URL | given)
+    default = SerializerSettings.parse(URL)
+    chosen = SerializerSettings.parse(URL | given)
     subjects = [each.subject("t", "a.B", is_key=is_key) for each in (default, chosen) for is_key in (True, False)]
     assert subjects == ["t-key", "t-value", "a.B", "t-a.B"]
     with pytest.raises(ConfigError, match="needs a name"):

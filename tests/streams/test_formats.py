@@ -73,9 +73,11 @@ def test_a_windowed_count_over_two_versions_in_one_batch(
     elif form == "avro" or (form, kind) == ("protobuf", View):
         monkeypatch.delattr("moldau.streams.columnar.value_decoders.RecordDecoder.decode")
     driver = TestDriver(counting(form, kind, whole=whole))
-    numbers, weights = Counter[tuple[str, int]](), Counter[tuple[str, int]]()
+    numbers = Counter[tuple[str, int]]()
+    weights = Counter[tuple[str, int]]()
     for second in range(100):
-        user, at = f"u{second % 3}", AT + timedelta(seconds=second, microseconds=999_999)
+        user = f"u{second % 3}"
+        at = AT + timedelta(seconds=second, microseconds=999_999)
         driver.put("views", View(user, at, 0) if second % 2 else OldView(at, "curl", user))
         if user != "u0":
             numbers[user, AT_MS + second // 60 * 60_000] += 1

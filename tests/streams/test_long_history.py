@@ -25,7 +25,8 @@ class Event(msgspec.Struct):
 @pytest.mark.parametrize(("size_s", "closed_by"), [(2, "data"), (10, "idleness")])
 def test_windows_close_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch, size_s: int, closed_by: str) -> None:
     monkeypatch.setattr(work_budget, "_TIGHT_ROWS", 4)
-    size, hop = timedelta(seconds=size_s), timedelta(seconds=2)
+    size = timedelta(seconds=size_s)
+    hop = timedelta(seconds=2)
     window = tumbling(size) if size == hop else hopping(size, every=hop)
     app = App("history")
     by_item = app.stream("in", value=Event, timestamp="at").group_by("item")
@@ -36,7 +37,8 @@ def test_windows_close_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch, size_s: 
     times = range(START, START + 60_000, 2000)
     for at in times:
         driver.send("in", Event("a", at))
-    steps, commit = [], StreamEngine.commit
+    steps = []
+    commit = StreamEngine.commit
 
     def counted_commit(engine: StreamEngine, now_ms: int) -> None:
         commit(engine, now_ms)

@@ -23,7 +23,8 @@ class Click(msgspec.Struct):
 def test_a_stream_warns_once(caplog, kind, form):
     app = App("shop")
     app.stream("orders", value=kind, format=form).to("copies")
-    driver, encode = TestDriver(app), getattr(msgspec, form).encode
+    driver = TestDriver(app)
+    encode = getattr(msgspec, form).encode
     for fields in {}, {"amount": 1, "note": ""}, {"total": 1}, {"total": 2}:
         driver.send("orders", encode(fields))
     assert len(driver.read("copies")) == 4

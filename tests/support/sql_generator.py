@@ -160,7 +160,8 @@ class QueryGenerator:
 
     def _timed_join(self, _depth):
         left, right = self._table("bids"), self._table("asks")
-        (ours,), (theirs,) = left.columns["time"], right.columns["time"]
+        (ours,) = left.columns["time"]
+        (theirs,) = right.columns["time"]
         same = self._equality(left, right)
         if self._rng.random() < 0.7:
             near = f"{theirs} > {ours} - INTERVAL 20 SECONDS AND {theirs} <= {ours} + INTERVAL 1 MINUTE"
@@ -187,7 +188,8 @@ class QueryGenerator:
 
     def _ranking(self, depth):
         sql, columns = self._rows(depth)
-        function, most = self._rng.choice(["row_number", "rank", "dense_rank", ""]), self._rng.randint(1, 3)
+        function = self._rng.choice(["row_number", "rank", "dense_rank", ""])
+        most = self._rng.randint(1, 3)
         if not function:
             return self._select(self._items(columns), f"{sql} {self._order(columns)} LIMIT {most}")
         rank = f"{function}() {self._over(columns, is_total=function == 'row_number')}"

@@ -29,7 +29,8 @@ class SampleRows:
         self.scalars = Scalars()
         self.scalars.set_time_zone(zone)
         self.database = self.scalars.connection
-        count, shuffle = 2 + max(len(values) for _, values in columns.values()), random.Random(seed).sample
+        count = 2 + max(len(values) for _, values in columns.values())
+        shuffle = random.Random(seed).sample
         texts = [shuffle(([*map(str, values), None] * count)[:count], count) for _, values in columns.values()]
         selected = ", ".join(f"unnest(?)::{kind} AS {name}" for name, (kind, _) in columns.items())
         self.database.execute(f"CREATE TEMP TABLE samples AS SELECT {selected}", texts)
@@ -64,7 +65,8 @@ class SampleRows:
         compiled = self.compiled(sql)
         assert type_of(compiled, self.schema) == field_type(self.scalars.type_of(parse(sql), self.types)), sql
         for row in (None, *range(self.frame.height)):
-            found, expected = _outcome(self.computed, compiled, row), _outcome(self.expected, reference or sql, row)
+            found = _outcome(self.computed, compiled, row)
+            expected = _outcome(self.expected, reference or sql, row)
             if may_skip_operands and found != expected and FAILS in (found, expected):
                 operands = list(parse(sql).find_all(exp.Paren))[1:]
                 if row is None or any(self.fails(sql_of(operand), row) for operand in operands):

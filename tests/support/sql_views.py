@@ -25,7 +25,8 @@ _TIMED = " WITH (timestamp = 'placed', grace = '10 seconds')"
 _DECLARED = {name: f"CREATE TABLE {name} ({each}){'' if name in KEYS else _TIMED};" for name, each in COLUMNS.items()}
 TABLES = "".join(f"{declaration}\n" for declaration in _DECLARED.values())
 
-_ITEMS, _SELLERS = ["a", "b", "c", "d", "null", "É"], ["ann", "bob", "cy", ""]
+_ITEMS = ["a", "b", "c", "d", "null", "É"]
+_SELLERS = ["ann", "bob", "cy", ""]
 
 
 def changes(seed, count, prices=(-7, -1, 0, 1, 2, 5, 5, 10, 25)):
@@ -168,8 +169,10 @@ def assert_same_rows(db, query, texts):
     """Return the number of rows."""
     db.execute(f"CREATE OR REPLACE TEMP TABLE expected AS {query}")
     answer = db.table("expected")
-    expected, found = counted(answer), counted(typed(db, answer, texts))
-    missing, surplus = list((expected - found).elements()), list((found - expected).elements())
+    expected = counted(answer)
+    found = counted(typed(db, answer, texts))
+    missing = list((expected - found).elements())
+    surplus = list((found - expected).elements())
     assert not missing + surplus, f"{query}\n{answer.columns}\nmissing {missing[:5]}\nsurplus {surplus[:5]}"
     return expected.total()
 

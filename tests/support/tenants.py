@@ -32,7 +32,8 @@ from tests.support.security.sasl_logins import SHA256, by_password, by_scram
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
-ROOT, PASSWORD = "root", "secret"
+ROOT = "root"
+PASSWORD = "secret"
 TENANTS = ("red", "blue")
 PLAIN_USERS_KEY = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 

@@ -19,7 +19,9 @@ class OwnThreads:
 @contextmanager
 def own_threads() -> Iterator[OwnThreads]:
     """Comparing `threading.enumerate()` would also find threads that a fixture of other tests starts meanwhile."""
-    own, caller, start = OwnThreads(), threading.current_thread(), threading.Thread.start
+    own = OwnThreads()
+    caller = threading.current_thread()
+    start = threading.Thread.start
 
     def recording_start(thread: threading.Thread) -> None:
         starter = threading.current_thread()

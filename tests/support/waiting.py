@@ -19,7 +19,8 @@ T = TypeVar("T")
 # A passing test never waits this long, so the limit is chosen for a machine that is busy with other work.
 TIMEOUT_S = 90.0
 # Polling costs CPU time that the awaited process needs, so the pause grows with the time that has passed.
-SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.002, 0.1
+SHORTEST_PAUSE_S = 0.002
+LONGEST_PAUSE_S = 0.1
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 400
@@ -73,7 +74,10 @@ class _Wait:
     def __init__(
         self, condition: Callable[[], object], what: str, state: Callable[[], object] | None, timeout_s: float
     ) -> None:
-        self._condition, self._what, self._state, self._timeout_s = condition, what, state, timeout_s
+        self._condition = condition
+        self._what = what
+        self._state = state
+        self._timeout_s = timeout_s
         self._started = time.monotonic()
 
     def next_pause_s(self) -> float:

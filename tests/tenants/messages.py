@@ -31,7 +31,8 @@ def build(cls: type[Any], version: int, values: Mapping[str, Any], above: tuple[
     """
     given = {}
     for field in fields_of(cls, version):
-        path, item = (*above, field.name), field.item or field
+        path = (*above, field.name)
+        item = field.item or field
         keys = [*("__".join(path[at:]) for at in range(len(path))), field.entity or item.entity or ""]
         value = next((values[key] for key in keys if key in values), _ABSENT)
         if value is None and not field.nullable.covers(version):
@@ -73,7 +74,8 @@ def errors(message: Any) -> set[int]:
 def places(message: Any, version: int, above: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], FieldSpec]]:
     """The path of every field that this message has, in the first entry of each list."""
     for field in fields_of(type(message), version):
-        path, value = (*above, field.name), getattr(message, field.name)
+        path = (*above, field.name)
+        value = getattr(message, field.name)
         yield path, field
         if (field.item or field).struct is not None and value:
             yield from places(value[0] if field.item else value, version, path)

@@ -74,7 +74,8 @@ class Client:
     """One user's connections to all nodes. `first` is the index of the node that is asked first."""
 
     def __init__(self, site: Site, user: str, client_id: str, first: int) -> None:
-        self.site, self.user = site, user
+        self.site = site
+        self.user = user
         self.forbidden: list[bytes] = []
         self.forbidden_producers: set[int] = set()
         self.sent: set[bytes] = set()  # foreign names that were sent, and may since name the tenant's own things
@@ -154,7 +155,8 @@ class Party(Client):
 
     def __init__(self, site: Site, tenant: str, user: str, marker: str, first: int) -> None:
         super().__init__(site, user, marker, first)
-        self.tenant, self.marker = tenant, marker
+        self.tenant = tenant
+        self.marker = marker
         self.names = (SAME, marker)
         self.retention = str(10**15 + int.from_bytes(marker.encode()[:4]))  # a marker for numeric settings
         self.topic_ids: dict[str, bytes] = {}
@@ -320,7 +322,8 @@ class Party(Client):
         for node in self.nodes:
             response = self.ask("Fetch", request, 13, node)
             if not errors(response):
-                self._session_node, self.session_id = node, response.session_id
+                self._session_node = node
+                self.session_id = response.session_id
         assert self.session_id
 
     def session_is_intact(self) -> bool:

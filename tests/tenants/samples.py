@@ -16,7 +16,8 @@ from moldau.security.tenants.settings import TENANT_RESOURCE
 from tests.tenants.parties import GROUP, LONG_MS, SAME, SHARE_GROUP, TOPIC, Party, transactional
 
 DENIED = E.CLUSTER_AUTHORIZATION_FAILED
-BROKER, BROKER_LOGGER = 4, 8
+BROKER = 4
+BROKER_LOGGER = 8
 ANY_ACL = {
     **dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter")),
     **dict.fromkeys(("resource_type_filter", "pattern_type_filter", "operation", "permission_type"), 1),
@@ -30,7 +31,10 @@ class Case:
     """
 
     def __init__(self, name: str = SAME, /, shows: Sequence[Any] = (), error: int | None = 0, **values: Any) -> None:
-        self.name, self.shows, self.error, self.values = name, shows, error, values
+        self.name = name
+        self.shows = shows
+        self.error = error
+        self.values = values
 
 
 Cases = Iterator[Case]
@@ -143,7 +147,8 @@ def _find_coordinator(party: Party, version: int) -> Cases:
 
 @sample("JoinGroup")
 def _join(party: Party, version: int) -> Cases:
-    group, fields = party.fresh(), party.join_fields()
+    group = party.fresh()
+    fields = party.join_fields()
     if version >= 4:
         request = party.request("JoinGroup", version, group, **fields)
         fields["member_id"] = party.must("JoinGroup", request, version, error=E.MEMBER_ID_REQUIRED).member_id
@@ -391,7 +396,8 @@ def _describe_quotas(party: Party, version: int) -> Cases:
 
 @sample("AlterUserScramCredentials")
 def _alter_users(party: Party, version: int) -> Cases:
-    gone, new = party.fresh(), party.fresh()
+    gone = party.fresh()
+    new = party.fresh()
     party.do("AlterUserScramCredentials", 0, deletions=[], **party.credential(gone))
     yield Case(shows=[gone, new], **party.credential(new), deletions__name=gone)
     yield Case(error=E.RESOURCE_NOT_FOUND, **party.credential("missing"), upsertions=[])

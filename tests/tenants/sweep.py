@@ -21,7 +21,8 @@ NOBODY = "nobody"  # a tenant that does not exist
 READING = ("Describe", "List", "Metadata", "Fetch", "OffsetFetch", "FindCoordinator")
 READING += ("ConsumerGroupDescribe", "ShareGroupDescribe")
 INTERNAL_TOPICS = ("__consumer_", "__transaction_", "__share_")
-UNKNOWN_ID, UNKNOWN_NUMBER = bytes(range(16)), 1_999_999_999
+UNKNOWN_ID = bytes(range(16))
+UNKNOWN_NUMBER = 1_999_999_999
 
 
 class Changed(AssertionError):
@@ -68,7 +69,8 @@ class World:
                 each.producer_id for party in (other, self.root) for each in party.transactions.values()
             }
         for user in (self.guest, self.trusted):
-            user.forbidden, user.sent = self.first.forbidden, self.first.sent
+            user.forbidden = self.first.forbidden
+            user.sent = self.first.sent
             user.forbidden_producers = self.first.forbidden_producers
 
     def close(self) -> None:
@@ -118,7 +120,8 @@ class World:
 
     def _as_guest(self, api: str, request: Any, version: int, case: Case) -> None:
         """A user without rights sees nothing of its own tenant either, and leaves the request's things in place."""
-        response, marker = self.guest.send(api, request, version), self.first.marker.encode()
+        response = self.guest.send(api, request, version)
+        marker = self.first.marker.encode()
         if response is not None and marker in b"\0".join(texts(response)) and marker not in b"\0".join(texts(request)):
             raise Leak(f"{api} v{version} shows {marker!r} to a user without rights: {request} got {response}")
 
@@ -127,7 +130,8 @@ class World:
 
         Raises Leak or Distinguishable.
         """
-        party, is_newest = self.first, version == self.served[api][-1]
+        party = self.first
+        is_newest = version == self.served[api][-1]
         users = (self.guest, self.trusted, party)
         for case in SAMPLES[api](party, version):
             if not (thorough or is_newest) and case.error:
@@ -144,7 +148,9 @@ class World:
             self._impersonate(api, request, version)
 
     def _probes(self, field: FieldSpec, version: int) -> list[Probe]:
-        other, root, kind = self.second, self.root, (field.item or field).type
+        other = self.second
+        root = self.root
+        kind = (field.item or field).type
         probes: list[Probe] = []
         if kind == "uuid":
             probes = [Probe(party.topic_ids[SAME], UNKNOWN_ID) for party in (other, root)]

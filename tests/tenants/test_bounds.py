@@ -200,7 +200,8 @@ def test_a_stream_program_names_its_limit(tenant: Tenant, red: Connection, setti
 
 def copy_a_line_then_limit(tenant: Tenant, worker: ConnectApi, folder: Path, setting: str) -> object:
     """Run a source within the bounds, set a limit to 0, and return the response to the creation of a sink."""
-    red, lines = tenant.connection(), folder / "in.log"
+    red = tenant.connection()
+    lines = folder / "in.log"
     lines.write_text("one\n")
     assert worker.put(file_source(lines, "lines")) == 201
     admin = Admin(red)

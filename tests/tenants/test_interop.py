@@ -14,7 +14,8 @@ from tests.conftest import Result
 from tests.support.brokers.tenant_broker import TenantBroker, TenantCluster
 
 ROOT = Path(__file__).parents[2]
-PROTOCOL, COMMANDS = "tests/interop/protocol/test_", "tests/interop/commands/test_"
+PROTOCOL = "tests/interop/protocol/test_"
+COMMANDS = "tests/interop/commands/test_"
 SUITES = [
     *(f"{PROTOCOL}{name}.py" for name in ("admin_clients", "clients_foreign", "codecs", "consumer_groups", "groups")),
     *(f"{PROTOCOL}{name}.py" for name in ("fetch_sessions", "idempotence", "offsets_by_time", "transactions")),

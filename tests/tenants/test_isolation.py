@@ -160,7 +160,8 @@ def test_a_change_to_another_tenant_is_found(world: World, plant: Callable[..., 
 
 @pytest.mark.prove
 def test_a_cache_key_without_the_tenant_is_found(world: World, plant: Callable[..., None]) -> None:
-    get, put = ResponseCache.get, ResponseCache.put
+    get = ResponseCache.get
+    put = ResponseCache.put
     plant(ResponseCache, "get", lambda cache, image, authorizer, key: get(cache, image, authorizer, key[2:]))
     plant(ResponseCache, "put", lambda cache, key, answer, **more: put(cache, key[2:], answer, **more))
     with pytest.raises(Leak, match="Metadata"):

@@ -167,7 +167,8 @@ def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
             for stream in streams:
                 await transaction.handle(ACCOUNTS, stream, Deposit(amount))
 
-        streams, amounts = [f"acc-{number}" for number in range(4)], []
+        streams = [f"acc-{number}" for number in range(4)]
+        amounts = []
         emails = Subscription("emails", start="beginning")
 
         @emails.on(Deposited)

@@ -183,7 +183,8 @@ class Slice:
 def test_a_dropped_answer_lets_go_of_its_files() -> None:
     async def run() -> None:
         loop = asyncio.get_running_loop()
-        held, later = Slice(), Slice()
+        held = Slice()
+        later = Slice()
         answer = FetchResponse(responses=[FetchableTopicResponse(partitions=[PartitionData(records=held)])])
         _DelayedResponse(answer, loop, 60.0).abandon()
         assert held.released == 1

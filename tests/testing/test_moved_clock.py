@@ -9,7 +9,8 @@ from moldau.testing.moved_clock import MovedClock
 
 
 def test_both_clocks_move_and_only_the_wall_clock_comes_back() -> None:
-    clock, system = MovedClock(), SystemClock()
+    clock = MovedClock()
+    system = SystemClock()
     clock.move(1_000_000)
     clock.move(500_000)
     assert 1_499_000 < clock.wall_ms() - system.wall_ms() < 1_560_000

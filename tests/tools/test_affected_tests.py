@@ -25,7 +25,9 @@ PROJECT = {
     "tests/cli/test_command.py": "run(['python', '-m', 'moldau'])",
     "pyproject.toml": "",
 }
-READER, PRICES, COMMAND = "tests/log/test_reader.py", "tests/shop/test_prices.py", "tests/cli/test_command.py"
+READER = "tests/log/test_reader.py"
+PRICES = "tests/shop/test_prices.py"
+COMMAND = "tests/cli/test_command.py"
 
 
 @pytest.fixture(scope="module")

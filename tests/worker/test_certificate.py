@@ -14,7 +14,8 @@ from tests.support.security.certificates import issued
 
 def test_a_changed_certificate_is_reloaded_only_when_it_is_complete(tmp_path: Path) -> None:
     file = tmp_path / "both.pem"
-    first, second = issued("first", "localhost"), issued("second", "localhost")
+    first = issued("first", "localhost")
+    second = issued("second", "localhost")
     file.write_bytes(first.key + first.certificate)
     certificate = ReloadingCertificate(str(file))
     before = certificate.context()

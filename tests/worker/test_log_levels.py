@@ -20,7 +20,8 @@ def as_before() -> Iterator[None]:
 
 
 def test_a_level_applies_to_a_logger_and_its_descendants() -> None:
-    below, beside = logging.getLogger("levels.test.below"), logging.getLogger("levels.other")
+    below = logging.getLogger("levels.test.below")
+    beside = logging.getLogger("levels.other")
     assert log_levels.set_level("levels.test", "debug") == ["levels.test", "levels.test.below"]
     assert below.level == logging.DEBUG
     assert beside.level == 0

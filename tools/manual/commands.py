@@ -28,7 +28,8 @@ def command_reference(root: click.Group) -> str:
     parts = ["## Connection options", _list(connection), "If a command lists its own `-X`, only that meaning applies."]
     parts += ["## Shared options", _list(option for option in shared if option not in connection)]
     for context in commands:
-        command, path = context.command, context.command_path
+        command = context.command
+        path = context.command_path
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
         if arguments := [piece for parameter in command.params for piece in parameter.get_usage_pieces(context)]:
             parts.append(f"Arguments: `{' '.join(arguments)}`")

@@ -43,7 +43,8 @@ def as_markdown(docstring: str) -> str:
 
 
 def _section(match: re.Match[str]) -> str:
-    name, body = match[1], textwrap.dedent(match[2]).strip()
+    name = match[1]
+    body = textwrap.dedent(match[2]).strip()
     if name == "Example":
         return f"{body}\n\n" if ">>>" in body or "```" in body else f"```python\n{body}\n```\n\n"
     if name in ("Returns", "Yields"):

@@ -27,7 +27,8 @@ def api_reference(subject: Any) -> str:
     homes = {value: module or value.__module__ for value, module in public_objects().items()}
     values = [value for value, home in homes.items() if home.startswith(subject.__name__)]
     values.sort(key=lambda value: value.__name__.lower())
-    package, methods = subject.__name__, _Methods()
+    package = subject.__name__
+    methods = _Methods()
     imports = f"Import these names from `{package}`, except where a section says otherwise."
     parts = (part for value in values for part in _section(value, package, methods))
     sections = with_common_arguments("\n\n".join(filter(None, parts)))
@@ -44,7 +45,8 @@ def _with_setup_once(sections: str) -> str:
 
 def _section(value: Any, package: str, methods: _Methods) -> Iterator[str]:
     """Yield the paragraphs for a class or function on the page of `package`."""
-    name, docstring = value.__name__, docstring_text(value)
+    name = value.__name__
+    docstring = docstring_text(value)
     yield f"## {name}"
     module = public_objects().get(value)
     if is_fixture(value):
@@ -102,7 +104,8 @@ def _signature(name: str, value: Any) -> str:
         signature = inspect.signature(value)
     except ValueError:  # an exception without a constructor of its own
         return ""
-    parameters, has_star = [], False
+    parameters = []
+    has_star = False
     for parameter in signature.parameters.values():
         if parameter.kind is parameter.KEYWORD_ONLY and not has_star:
             parameters.append("*")

@@ -107,7 +107,9 @@ def describe(connection: Connection, output: str, name: str) -> None:
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
     """Show the lag of each group, largest first."""
     cluster = Admin(connection)
-    rows, incomplete, unstarted = [], [], []
+    rows = []
+    incomplete = []
+    unstarted = []
     for name in names or [item.name for item in _all_groups(cluster)]:
         item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
@@ -309,7 +311,8 @@ def alter(connection: Connection, output: str, name: str, **options: Any) -> Non
     Example:
       moldau group alter mailers --set share.auto.offset.reset=earliest
     """
-    setting, removing = dict(options["setting"]), options["removing"]
+    setting = dict(options["setting"])
+    removing = options["removing"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
     with BrokerPool(connection) as brokers:
@@ -324,7 +327,8 @@ def alter(connection: Connection, output: str, name: str, **options: Any) -> Non
 
 
 def _all_groups(cluster: Admin) -> list[GroupDescription]:
-    groups, shared = cluster.groups(), cluster.share_groups()
+    groups = cluster.groups()
+    shared = cluster.share_groups()
     if shared is None:
         message(f"warning: {_NO_SHARE_GROUPS}")
     return sorted([*groups, *(shared or ())], key=lambda item: item.name)

@@ -197,7 +197,9 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **options
     Example:
       moldau topic alter orders -X retention.ms=3600000 --reset segment.ms
     """
-    setting, removing, dry_run = dict(options["setting"]), options["removing"], options["dry_run"]
+    setting = dict(options["setting"])
+    removing = options["removing"]
+    dry_run = options["dry_run"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
     cluster = Admin(connection)
@@ -324,7 +326,8 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
     """
     cluster = Admin(connection)
     keys = _partitions(cluster, names)
-    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    starts = cluster.offsets(keys, latest=False)
+    ends = cluster.offsets(keys, latest=True)
     columns = ["topic", "partition", "start", "end"]
     rows: list[dict[str, Any]] = [
         {"topic": key[0], "partition": key[1], "start": starts.get(key), "end": ends.get(key)} for key in keys
@@ -399,7 +402,8 @@ def _is_tiered(details: dict[str, Any]) -> bool:
 
 def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription] | None) -> dict[str, Any]:
     """Return a topic's partitions, offsets and configs for `topic describe`."""
-    starts, ends = cluster.offsets(item.keys, latest=False), cluster.offsets(item.keys, latest=True)
+    starts = cluster.offsets(item.keys, latest=False)
+    ends = cluster.offsets(item.keys, latest=True)
     partitions = [
         {
             "partition": partition.id,
@@ -434,7 +438,8 @@ def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> N
             row |= dict.fromkeys(_TIERED_COLUMNS)
             if size := sizes.get((item["name"], row["partition"])):
                 row["local_start"] = size.local_starts.get(row["leader"])
-                row["local_bytes"], row["remote_bytes"] = size.local_bytes, size.remote_bytes
+                row["local_bytes"] = size.local_bytes
+                row["remote_bytes"] = size.remote_bytes
 
 
 def _topic_lines(item: dict[str, Any]) -> Iterator[str]:

@@ -189,7 +189,8 @@ def restore(source: str, **options: Any) -> None:
     you repeat the restore.
     """
     settings = settings_of(**options)
-    paths, metadata_path = directories_of(settings), metadata_directory_of(settings)
+    paths = directories_of(settings)
+    metadata_path = metadata_directory_of(settings)
     if source != STREAM and os.path.isdir(source):
         manifest = restore_folder(source, paths, metadata_path)
     elif source != STREAM and not os.path.exists(source):

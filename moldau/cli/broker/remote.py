@@ -113,7 +113,8 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
     if cluster_id == logs.cluster_id:  # compare topics only with the cluster that owns this bucket
         problems += missing_topics(catalog, logs)
     code = _report(problems)
-    rows, uncompared = [], []
+    rows = []
+    uncompared = []
     for stored in topics:
         for partition, (problems, doubt) in verify_partitions(catalog, stored, logs):
             code = _report(problems) or code  # report now, because the remaining checks may take hours
@@ -240,7 +241,8 @@ def _catalog(options: dict[str, Any]) -> Catalog:
 
     If neither a bucket nor a config file is given, use the bucket of the `moldau up` platform in the current folder.
     """
-    settings, platform = running_settings_of(**options), platform_use().platform
+    settings = running_settings_of(**options)
+    platform = platform_use().platform
     if platform is not None and not options["files"] and "moldau.remote.storage.url" not in settings:
         settings = {**platform.remote_settings, **settings}
     return Catalog(settings)
@@ -251,7 +253,8 @@ def _topics(catalog: Catalog, name: str | None) -> Iterator[StoredTopic]:
 
     The manifests are loaded lazily, but a wrong name or URL raises CliError immediately.
     """
-    names, url = catalog.names(), catalog.config.url
+    names = catalog.names()
+    url = catalog.config.url
     if not names and catalog.owner() is None:
         raise CliError(f"no cluster has written to {url}", hint="check moldau.remote.storage.url", code=Exit.NOT_FOUND)
     if name is not None and name not in names:

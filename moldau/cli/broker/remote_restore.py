@@ -63,7 +63,8 @@ def restore_all(
     include_deleted: bool,
 ) -> Exit:
     """Restore `topics`, which are ordered by name, and print their offsets. Report each skipped or failed topic."""
-    takeover, code = _takeover(connection, catalog), Exit.OK
+    takeover = _takeover(connection, catalog)
+    code = Exit.OK
     rows: list[OutputRow] = []
     for name, group in groupby(topics, lambda topic: topic.name):
         try:
@@ -176,7 +177,8 @@ def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
     topic's tenant must exist first, because a tenant cannot be created once topics with its prefix exist.
     """
     with BrokerPool(connection) as brokers:
-        user_tenant, tenants = own_tenant(brokers), visible_tenants(brokers)
+        user_tenant = own_tenant(brokers)
+        tenants = visible_tenants(brokers)
     hint = "use an operator's login with --command-config FILE. Nothing was changed"
     if user_tenant:
         raise CliError(f"a user of tenant {user_tenant} cannot restore a topic", hint=hint, code=Exit.DENIED)
@@ -238,7 +240,9 @@ def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
         return ""
     if not configs.keys() >= {"retention.ms", "retention.bytes"}:
         return "this user cannot read the cluster's default retention; that retention may delete records"
-    age_ms, size, now_ms = int(configs["retention.ms"]), int(configs["retention.bytes"]), time.time_ns() // 1_000_000
+    age_ms = int(configs["retention.ms"])
+    size = int(configs["retention.bytes"])
+    now_ms = time.time_ns() // 1_000_000
     count = sum(expiring_offsets(manifest, age_ms, size, now_ms) for manifest in topic.manifests.values())
     return f"retention.ms={age_ms} and retention.bytes={size} will delete up to {count} records" if count else ""
 

@@ -100,7 +100,8 @@ def verify_partitions(catalog: Catalog, topic: StoredTopic, logs: LeaderLogs) ->
         if partition in topic.problems:
             yield partition, Findings([topic.problems[partition]])
             continue
-        path, manifest = topic.path(partition), topic.manifests.get(partition)
+        path = topic.path(partition)
+        manifest = topic.manifests.get(partition)
         problems, doubt = check_continuity(catalog.bucket, path, only_remote.get(partition))
         damaged = [] if manifest is None else damaged_objects(catalog, path, manifest)
         yield partition, Findings([*problems, *damaged], doubt)

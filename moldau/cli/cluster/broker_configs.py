@@ -24,7 +24,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import parse_properties
 
 HIDDEN = "[hidden]"
-OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
+OWN = "DYNAMIC_BROKER_CONFIG"
+CLUSTER_WIDE = "DYNAMIC_DEFAULT_BROKER_CONFIG"
 # Do not warn that these settings are unknown. They are valid, but brokers list them only once they are set.
 _UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
 # How long to wait for a broker to report a new value. The time is short because the wait may never succeed: a broker

@@ -18,7 +18,8 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, some_of
 
 COLUMNS = ("topic", "partition", "leader", "new_leader", "result")
-ELECTED, NOT_NEEDED = "elected", "not needed"
+ELECTED = "elected"
+NOT_NEEDED = "not needed"
 _REASONS = {
     ErrorCode.ELECTION_NOT_NEEDED: NOT_NEEDED,
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE: "the preferred replica is down or not in sync",
@@ -53,7 +54,8 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
         raise CliError("--partition needs --topic", code=Exit.USAGE)
     unclean = flags["unclean"]
     with BrokerPool(connection) as brokers:
-        selected, alive = _partitions(brokers, topic, partition), brokers.nodes()
+        selected = _partitions(brokers, topic, partition)
+        alive = brokers.nodes()
         needed = {key: part for key, part in selected.items() if needs_election(part, alive, unclean=unclean)}
         if not needed:
             emit_rows(output, COLUMNS, [])

@@ -423,10 +423,12 @@ def _progress_printer() -> Callable[[float, list[str]], None]:
 
     def show(seconds: float, reasons: list[str]) -> None:
         nonlocal last_text, due
-        text, pause_end = some_of(reasons, 3), time.monotonic() + seconds
+        text = some_of(reasons, 3)
+        pause_end = time.monotonic() + seconds
         if pause_end >= due:
             if text != last_text:
                 message(f"waiting: {printable(text)}")
-            last_text, due = text, pause_end + PROGRESS_S
+            last_text = text
+            due = pause_end + PROGRESS_S
 
     return show

@@ -97,7 +97,8 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         security, shared = security_of_cluster(connection, members), shared_settings_of_cluster(connection, members)
     except CliError as error:
         message(f"warning: {error}; copy these settings from another node")
-        security, shared = JoinSecurity({}, [], []), {}
+        security = JoinSecurity({}, [], [])
+        shared = {}
     for difference in differences(shared).values():
         message(f"warning: {difference}; choose the value for the new node")
     if controller and (problem := controller_settings_problem(members)):
@@ -219,7 +220,8 @@ def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSe
     """
     from moldau.core.server.cluster.join_security import security_to_join
 
-    problem, candidates = "no broker is running", []
+    problem = "no broker is running"
+    candidates = []
     for node in sorted(members.brokers.keys() - members.away):
         try:
             entries = Admin(connection).broker_configs(node)
@@ -254,7 +256,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     """
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 
-    members, state = nodes(connection), quorum(connection)
+    members = nodes(connection)
+    state = quorum(connection)
     voters = {voter.id: voter.directory_id for voter in state.voters}
     admin = Admin(connection)
     if node not in members.brokers and node not in voters and not replicas_on(admin, node):
@@ -282,12 +285,14 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     drain(connection, admin, node, yes=yes, rate=rate)
     if node in running and node in nodes(connection).away:
         message(f"node {node} has stopped in the meantime")
-        running, ends_itself = others, False
+        running = others
+        ends_itself = False
     if ends_itself and node in voters:  # check the quorum again before the node is told to leave
         _check_voter_removal(_confirmed_quorum(connection, node), node)
     if ends_itself and not _request_departure(connection, node):
         message(f"node {node} cannot shut down by itself, because the active controller does not support that")
-        ends_itself, stays_voter = False, settings.get(AUTO_JOIN) == "true"
+        ends_itself = False
+        stays_voter = settings.get(AUTO_JOIN) == "true"
         if node in voters:
             _check_voter_removal(quorum(connection), node, stays_voter=stays_voter)
     if node in running and not ends_itself:
@@ -419,7 +424,8 @@ def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
     Only fetches during this call count, because a voter may have died a moment ago. If the wait times out, the voters
     that have not fetched are marked as silent. If `node` is not a voter, the call does not wait.
     """
-    start_s, waited_ms = time.monotonic(), 0
+    start_s = time.monotonic()
+    waited_ms = 0
     while True:
         state = quorum(connection)
         others = [voter for voter in state.voters if voter.id != node]

@@ -155,7 +155,8 @@ def wait_and_release(connection: Connection, keys: Collection[PartitionKey] | No
         return keys is None or key in keys
 
     try:
-        left, reported = sum(map(selected, _moving(connection))), ""
+        left = sum(map(selected, _moving(connection)))
+        reported = ""
         while left:
             time.sleep(POLL_S)
             try:

@@ -20,7 +20,8 @@ def offset_ranges_of(
     cluster: Admin, keys: Sequence[PartitionKey]
 ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
     """Return the start offsets and the end offsets of the partitions. Raise CliError if an offset is unknown."""
-    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    starts = cluster.offsets(keys, latest=False)
+    ends = cluster.offsets(keys, latest=True)
     try:
         require_offsets(keys, starts, ends)
     except OffsetsUnknown as error:

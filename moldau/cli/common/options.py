@@ -154,7 +154,8 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
 
         validate_text_params(click.get_current_context())
         chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
-        pairs, is_given = dict(kwargs.pop("client_settings", ())), bool(command_config)
+        pairs = dict(kwargs.pop("client_settings", ()))
+        is_given = bool(command_config)
         command_config = command_config or chosen.command_config
         with usage_errors(command_config):
             file = properties_text(command_config)
@@ -210,7 +211,8 @@ def without_foreign_profile(connection: Connection, servers: str, own_settings: 
     is_identical = {*with_hosts(servers).split(",")} <= {*connection.bootstrap.split(",")}
     if is_identical or params.get("profile") or active_profile(Path.cwd(), None) == Profile():
         return connection.with_settings({"bootstrap.servers": servers})
-    name, shared = all_profiles(Path.cwd()).current, shared_servers(with_hosts(servers), connection.bootstrap)
+    name = all_profiles(Path.cwd()).current
+    shared = shared_servers(with_hosts(servers), connection.bootstrap)
     advice = shlex.join(["--profile", name, "-b", servers])
     # Under another spelling of the address, a job with its own login must go on running as that user.
     if shared and own_settings.keys().isdisjoint(_IDENTITY_KEYS):
@@ -222,7 +224,8 @@ def without_foreign_profile(connection: Connection, servers: str, own_settings: 
         return connection.with_settings({"bootstrap.servers": ",".join(shared)})
     reason = "the program or file has its own login" if shared else f"it is for {connection.bootstrap}"
     message(f"note: the current profile is not used for {servers}, because {reason}; to use it anyway, add {advice}")
-    file, pairs = properties_text(params.get("command_config")), dict(params.get("client_settings", ()))
+    file = properties_text(params.get("command_config"))
+    pairs = dict(params.get("client_settings", ()))
     return Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, connection.timeout_s)
 
 

@@ -49,6 +49,7 @@ def part_address(flag: str, text: str) -> PartAddress:
 
     name, equals, url = text.partition("=")
     if not equals or "//" in name:
-        name, url = "", text
+        name = ""
+        url = text
     parse_base_url(url, f"the value of {flag}")
     return PartAddress(name, url)

@@ -176,7 +176,9 @@ def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool 
     """
     from moldau.client.config import follow_inherited_settings
 
-    servers, client, remark = platform.addresses["bootstrap"], platform.client, ""
+    servers = platform.addresses["bootstrap"]
+    client = platform.client
+    remark = ""
     if has_own_login(own.settings):
         client = without_login(client, own.settings)
     elif not lends_login or _knows_other_address(platform, own.settings):

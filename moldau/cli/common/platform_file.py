@@ -287,7 +287,8 @@ def _override(name: str, tables: dict[str, Any], key: str, text: str) -> None:
         raise InvalidPlatform(name, f"--set {key}", f"{section} is not a section")
     first, _, inner = rest.partition(".")
     if section == "topics" and first == "config" and isinstance(target.setdefault(first, {}), dict):
-        target, rest = target[first], inner
+        target = target[first]
+        rest = inner
     # Move the key to the end, so that it overrides the same setting written as nested TOML tables.
     target.pop(rest, None)
     target[rest] = text

@@ -24,7 +24,8 @@ from typing import Any
 from moldau.cli.common.errors import CliError, Exit
 
 DEFAULT_FILE = "platform.toml"
-DESCRIBE, STATUS = "describe", "status"
+DESCRIBE = "describe"
+STATUS = "status"
 TIMEOUT_S = 10.0
 
 

@@ -18,7 +18,8 @@ from moldau.serialization.registry_client import RegistryClient, RegistryRejecte
 DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
 REGISTRY_HINT = "`moldau registry` starts a registry; --registry URL selects another address"
-_NOT_FOUND, _INCOMPATIBLE = 404, 409
+_NOT_FOUND = 404
+_INCOMPATIBLE = 409
 _DENIED = (401, 403)
 
 
@@ -37,7 +38,8 @@ def registry_client(login: RestLogin) -> Iterator[RegistryClient]:
 def client_of(login: RestLogin) -> RegistryClient:
     """Return a client for the registry that the options, the profile or this folder's platform select."""
     url, settings = rest_target(login, "registry", DEFAULT_URL)
-    user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
+    user = settings.get("sasl.username", "")
+    password = settings.get("sasl.password", "")
     token: str | Callable[[], str] = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
         user = password = ""

@@ -41,7 +41,8 @@ _ADVICE = {
 
 def add_suggestion(error: click.UsageError) -> None:
     """Extend the message of an unknown command with the nearest valid one."""
-    unknown, context = _UNKNOWN.fullmatch(error.format_message()), error.ctx
+    unknown = _UNKNOWN.fullmatch(error.format_message())
+    context = error.ctx
     typed = error.option_name if isinstance(error, click.NoSuchOption) else unknown and unknown[1].lower()
     if not typed or context is None:
         return

@@ -156,7 +156,10 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
 
 def _produce(connection: Connection, topic: str, options: dict[str, Any], check: Callable[[], None]) -> BenchResult:
     """Produce records as the options specify, and return the throughput and the acknowledgement latencies."""
-    measured, count, size, rate = BenchResult(), options["count"], options["size"], options["rate"]
+    measured = BenchResult()
+    count = options["count"]
+    size = options["size"]
+    rate = options["rate"]
     trouble = FailureWatch(connection)
     acknowledgements = AckMonitor(trouble, connection.timeout_s)
     callbacks = {"error_cb": trouble, "throttle_cb": acknowledgements.throttled}
@@ -171,7 +174,8 @@ def _produce(connection: Connection, topic: str, options: dict[str, Any], check:
         measured.bytes += size
         measured.latencies.add(record.latency() * 1e6)
 
-    started, sent = clock(), 0
+    started = clock()
+    sent = 0
 
     def check_waiting() -> None:
         check()
@@ -203,11 +207,14 @@ def _produce(connection: Connection, topic: str, options: dict[str, Any], check:
 
 def _end_to_end(connection: Connection, topic: str, options: dict[str, Any], check: Callable[[], None]) -> BenchResult:
     """Measure the latency from producer to consumer. Each record carries its send time as its key."""
-    measured, clock = BenchResult(), time.perf_counter
+    measured = BenchResult()
+    clock = time.perf_counter
     producer = connection.producer({"acks": options["acks"], "linger.ms": 0})
     consumer = connection.consumer({"group.id": "moldau-bench", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
-    filler, started, sent = b"x" * options["size"], clock(), 0
+    filler = b"x" * options["size"]
+    started = clock()
+    sent = 0
     last_received = started
     try:
         while measured.records < options["count"] and clock() - last_received < connection.timeout_s:
@@ -236,7 +243,8 @@ def _topic(connection: Connection, topic: str | None, partitions: int, ending: S
     if topic is not None:
         yield topic
         return
-    cluster, name = Admin(connection), f"moldau-bench-{uuid.uuid4().hex[:8]}"
+    cluster = Admin(connection)
+    name = f"moldau-bench-{uuid.uuid4().hex[:8]}"
     ending.exit_message = lambda: with_invocation(
         f"Topic {name} may be left over: `moldau topic delete {name}` deletes it."
     )

@@ -26,7 +26,8 @@ class LatencyHistogram:
 
     def quantile_us(self, share: float) -> float:
         """Return the latency at quantile `share`, or 0 if the histogram is empty."""
-        wanted, seen = share * self.number, 0
+        wanted = share * self.number
+        seen = 0
         for index, count in enumerate(self.counts):
             seen += count
             if count and seen >= wanted:

@@ -65,7 +65,8 @@ from moldau.core.placement.config import ENABLE
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.worker.listener import is_loopback
 
-SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
+SKEW_WARN_MS = 1_000
+SKEW_FAIL_MS = 60_000
 REPLICAS_WANTED = 3
 GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"

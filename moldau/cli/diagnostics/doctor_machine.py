@@ -27,10 +27,14 @@ from moldau.core.base.sync_method import choose_sync_method
 from moldau.core.base.syncs import sync_data
 
 FILES_WANTED = 65_536
-FREE_WANTED, FREE_NEEDED = 10 << 30, 1 << 30
+FREE_WANTED = 10 << 30
+FREE_NEEDED = 1 << 30
 MEMORY_WANTED = 512 << 20
-SYNC_SLOW_MS, SYNC_BAD_MS, SYNC_UNREAL_MS = 10.0, 50.0, 0.02
-SYNCS, SYNC_LIMIT_S = 30, 2.0
+SYNC_SLOW_MS = 10.0
+SYNC_BAD_MS = 50.0
+SYNC_UNREAL_MS = 0.02
+SYNCS = 30
+SYNC_LIMIT_S = 2.0
 SYNC_BYTES = 4096
 NOT_SYNCHRONISED = 5  # adjtimex(2): TIME_ERROR
 
@@ -240,7 +244,8 @@ def syncs(place: Path, took_ms: float) -> CheckResult:
 
 def size(count: int) -> str:
     """Format a byte count as text, such as 1.5 GiB."""
-    value, units = float(count), ["TiB", "GiB", "MiB", "KiB", "B"]
+    value = float(count)
+    units = ["TiB", "GiB", "MiB", "KiB", "B"]
     while value >= 1024 and len(units) > 1:
         value /= 1024
         units.pop()

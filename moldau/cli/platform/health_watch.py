@@ -63,7 +63,8 @@ def _start_problem(part: SupervisedPart, supervisor: PlatformSupervisor) -> str:
 
 async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> PipelineNode:
     """Probe a server or service, and return its node for the pipeline graph."""
-    spec, group = part.spec, part.spec.values.get("group")
+    spec = part.spec
+    group = part.spec.values.get("group")
     state = _NODE_STATES.get(part.state, NodeState.STARTING if part.waits_for else NodeState.RUNNING)
     if spec.kind is PartKind.CONNECT and part.state is PartState.RUNNING:
         # A Connect worker counts as running even while its connectors start, because the graph shows each connector

@@ -67,7 +67,8 @@ def _project_files(kind: str) -> dict[str, bytes]:
 def _print_next_steps(kind: str, directory: Path) -> None:
     """Print the user's next commands: install missing extras, run the new project, and test it."""
     moves = directory.resolve() != Path.cwd()
-    moldau, python = command_prefix(anywhere=moves), python_command(anywhere=moves)
+    moldau = command_prefix(anywhere=moves)
+    python = python_command(anywhere=moves)
     missing = not_installed(PROJECT_EXTRAS[kind])
     verdict = f"Missing: {', '.join(missing)}." if missing else "All are installed."
     click.echo(f"It needs the extras {', '.join(PROJECT_EXTRAS[kind])}. {verdict}")

@@ -63,7 +63,8 @@ class JsonLines:
 
     def flush(self) -> list[str]:
         """Return the object for the text that is held back, if there is one."""
-        text, self._text = self._text, None
+        text = self._text
+        self._text = None
         if text is None:
             return []
         message = "\n".join(text.lines).rstrip("\n")

@@ -87,7 +87,8 @@ class LogOutput:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._lines or self._is_closed)
-                lines, self._lines = self._lines, deque()
+                lines = self._lines
+                self._lines = deque()
                 if self._skipped:
                     notice = (
                         f"{self._skipped} lines were skipped here, because the output was read too slowly; see the "

@@ -76,7 +76,8 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
     from moldau.cli.platform.resources import topic_sizes
 
     order = in_flow_order(programs)
-    due, runs = set(order), dict.fromkeys(order, 0)
+    due = set(order)
+    runs = dict.fromkeys(order, 0)
     while name := next((program for program in order if program in due), None):
         due.remove(name)
         runs[name] += 1

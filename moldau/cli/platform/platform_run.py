@@ -153,14 +153,16 @@ class PlatformRun:
         Before that line, warn about each part that cannot work yet. Print the line again whenever an address changes.
         This coroutine runs until it is cancelled.
         """
-        announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
+        announced = ""
+        due_s = time.monotonic() + _WAITING_NOTE_S
         while (
             late := [part for part in self._supervisor.parts.values() if part.delays_ready]
         ) or not self._is_up.is_set():
             reasons = [f"{part.spec.name} ({part.waits_for})" for part in late if part.state is not PartState.WAITING]
             line = f"waiting for {', '.join(reasons) or 'the cluster'}; {self._addresses()}"
             if line != announced and time.monotonic() > due_s:
-                announced, due_s = line, time.monotonic() + _WAITING_NOTE_S
+                announced = line
+                due_s = time.monotonic() + _WAITING_NOTE_S
                 self._output.announce(line)
             await asyncio.sleep(_READY_POLL_S)
         for name, part in self._supervisor.parts.items():

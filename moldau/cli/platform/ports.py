@@ -70,7 +70,8 @@ class PortReservations:
 
     def _bind_row(self, host: str, port: int, following: int) -> int:
         """Reserve a port and the `following` ports after it, and return the first. Port 0 selects any free range."""
-        attempts, held = 1 if port else _ATTEMPTS, len(self._claims)
+        attempts = 1 if port else _ATTEMPTS
+        held = len(self._claims)
         while True:
             try:
                 first = self._bind(host, port)

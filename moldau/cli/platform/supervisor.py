@@ -191,7 +191,8 @@ class PlatformSupervisor:
         Services and source connectors stop first. The other parts then get time to process the remaining records. That
         wait ends early if `is_hurried` returns true.
         """
-        was_live, self._is_stopping = self.is_live, True
+        was_live = self.is_live
+        self._is_stopping = True
         try:
             is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
             try:
@@ -274,7 +275,8 @@ class PlatformSupervisor:
 
     async def _apply_resources(self) -> None:
         """Create or update the declared resources, and create the topics that link one part to another."""
-        file, connection = self.platform.file, self.platform.connection
+        file = self.platform.file
+        connection = self.platform.connection
         checks = [part.checked for part in self.parts.values()]
         links = {topic for check in checks for topic in check.inputs} & {t for check in checks for t in check.outputs}
         links -= {topic for check in checks for topic in check.created}
@@ -315,13 +317,16 @@ class PlatformSupervisor:
                 await worker.until(lambda: worker.status == SOURCES_STOPPED)  # noqa: B023 - awaited in this iteration
         graph_ids = (graph_id for part in running for graph_id in self.own_nodes(part))
         own = {graph_id for graph_id in graph_ids if not graph_id.startswith(NodeKind.SOURCE)}
-        before, quiet, is_announced = await self.sample(), 0, False
+        before = await self.sample()
+        quiet = 0
+        is_announced = False
         # Require two samples in a row without lag. A sample is not atomic, so a single sample can miss a record on its
         # way from one part to the next.
         while own and quiet < 2:
             now = await self.sample()
             pending = pending_nodes(before, now, own)
-            before, quiet = now, 0 if pending else quiet + 1
+            before = now
+            quiet = 0 if pending else quiet + 1
             if pending and not is_announced:
                 is_announced = True
                 self.note(f"waiting for {', '.join(node.name for node in pending)} to catch up; Ctrl-C skips this")

@@ -66,7 +66,8 @@ class PlatformWatcher:
         files = {self._file, *self._of_failed_check}
         for part in self._supervisor.parts.values():
             files.update(part.checked.files, part.process.checked.files if part.process.checked else ())
-        before, self._versions = self._versions, {path: file_stamp(path) for path in files}
+        before = self._versions
+        self._versions = {path: file_stamp(path) for path in files}
         return {path for path in files if before.get(path, self._versions[path]) != self._versions[path]}
 
     async def _try_reload(self) -> None:

@@ -206,7 +206,8 @@ class _Wiring:
     def _http_listener(self, section: PartSection, values: dict[str, str]) -> tuple[str, str]:
         """Reserve the port of a process's HTTP or SQL server, and return its HOST:PORT and its URL."""
         setting = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
-        key, text = f"{section.name}.{setting}", values.pop(setting, "")
+        key = f"{section.name}.{setting}"
+        text = values.pop(setting, "")
         # Reserve no port, because --once does not start the console or the SQL port.
         if self._once and section.kind in FRONT_ENDS:
             return join_address(*self._parse(key, text or "0")[1:]), ""

@@ -79,7 +79,8 @@ class QuickstartBroker:
     async def _start(self) -> None:
         """Start the broker, retrying for a few seconds while its directory is locked or its port is taken."""
         self._log_path.touch()  # create the log now, because the demo reads it as its input
-        began_s, has_announced = time.monotonic(), False
+        began_s = time.monotonic()
+        has_announced = False
         while not (process := await self._try_start()).is_ready:
             waited_s = time.monotonic() - began_s
             if process.errno in (errno.EAGAIN, errno.EACCES):

@@ -92,7 +92,9 @@ class LineCounter:
     def _count(self, messages: Sequence[Message]) -> None:
         with self.lock:
             for message in messages:
-                error, partition, offset = message.error(), message.partition() or 0, message.offset() or 0
+                error = message.error()
+                partition = message.partition() or 0
+                offset = message.offset() or 0
                 if error is None:
                     self.counts.count(partition, offset, _line_record(message))
                 elif error.code() == KafkaError._PARTITION_EOF:
@@ -102,5 +104,6 @@ class LineCounter:
 
 
 def _line_record(message: Message) -> LineRecord:
-    key, header = (message.key() or b"").decode(errors="backslashreplace"), dict(headers_of(message)).get(HEADER)
+    key = (message.key() or b"").decode(errors="backslashreplace")
+    header = dict(headers_of(message)).get(HEADER)
     return key, message.value() or b"", header, message.timestamp()[1]

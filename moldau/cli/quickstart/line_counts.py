@@ -92,7 +92,8 @@ class LineCounts:
             return
         self._arrival_ms = timestamp_ms
         own_ms = self._times.find(value[:_TIME_WITHIN].decode("latin-1"))
-        minute, severity = (timestamp_ms if own_ms is None else own_ms) // 60_000, severity_of(value)
+        minute = (timestamp_ms if own_ms is None else own_ms) // 60_000
+        severity = severity_of(value)
         _add(self.totals.setdefault(key, {}), severity)
         of_source = self.minutes.setdefault(key, {})
         _add(of_source.setdefault(minute, {}), severity)

@@ -73,7 +73,8 @@ class QuickstartSource(FileSource):
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> list[SourceRecord]:
         """Return a record for each log line, with the line's file position in a header."""
         del texts, now_ms
-        topic, generation = self.topic, piece.generation
+        topic = self.topic
+        generation = piece.generation
         return [
             SourceRecord(topic, line, key, headers=((HEADER, position_header(generation, start, end)),))
             for line, start, end in piece.lines()

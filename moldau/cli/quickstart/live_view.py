@@ -20,7 +20,8 @@ from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN,
 
 _STYLES = {CRITICAL: "bold red", ERROR: "red", WARNING: "yellow", DEBUG: "dim", PLAIN: "dim"}
 _MINUTE = "latest minute"
-_GAP, _PANEL_EDGES = 2, 4
+_GAP = 2
+_PANEL_EDGES = 4
 _AROUND_ROWS = 20  # screen lines that are not table rows
 # Columns that are dropped, in this order, until the source names fit.
 _DISPENSABLE = (DEBUG, PLAIN, INFO, _MINUTE, CRITICAL, WARNING)
@@ -58,11 +59,13 @@ class LiveView:
 
     def _head(self, now_s: float) -> Panel:
         """Return the top panel, with the broker's address, the rates and the lag."""
-        pipeline, counts = self._pipeline, self._pipeline.counts
+        pipeline = self._pipeline
+        counts = self._pipeline.counts
         read = sum(pipeline.read.values())
         read_rate = self._rates.rate("read", read, now_s) or 0
         count_rate = self._rates.rate("counted", counts.counted + counts.caught_up, now_s) or 0
-        rates, lag = f"{read_rate:,.0f}/s in  {count_rate:,.0f}/s counted  ", pipeline.lag()
+        rates = f"{read_rate:,.0f}/s in  {count_rate:,.0f}/s counted  "
+        lag = pipeline.lag()
         lines = [
             Text.assemble(("Your client connects to  ", "dim"), (pipeline.address, "bold green")),
             Text.assemble(f"{read:,} lines read  ", (rates, "cyan"), (f"lag {lag:,}", "bold" if lag else "")),
@@ -100,7 +103,8 @@ def _source_table(counts: LineCounts, most_rows: int, width: int) -> Table:
 def _source_row(counts: LineCounts, source: str) -> dict[str, str]:
     """Return a table row with a log's line counts by severity, for its latest minute and in total."""
     minute = max(counts.minutes[source])
-    in_minute, in_all = counts.minutes[source][minute], counts.totals[source]
+    in_minute = counts.minutes[source][minute]
+    in_all = counts.totals[source]
     return {
         "source": source,
         _MINUTE: time.strftime("%m-%d %H:%M", time.localtime(minute * 60)),

@@ -130,10 +130,12 @@ class LogPipeline:
             self.serve()
         self._check_source()
         ends = self._ends()
-        moved, last = time.monotonic(), -1
+        moved = time.monotonic()
+        last = -1
         while (left := self._left(ends)) > 0:
             if left != last:
-                moved, last = time.monotonic(), left
+                moved = time.monotonic()
+                last = left
             elif time.monotonic() - moved > _STALLED_S:
                 return False
             time.sleep(0.01)
@@ -148,7 +150,8 @@ class LogPipeline:
 
     def summary(self) -> dict[str, Any]:
         """Return the statistics of this run, as `--output json` shows them."""
-        counts, read = self.counts, self.read
+        counts = self.counts
+        read = self.read
         return {
             "topic": self.topic,
             "bootstrap": self.address,
@@ -171,7 +174,8 @@ class LogPipeline:
 
     def _check_source(self) -> None:
         """Raise an error if the file source has failed permanently, or if its commits have stalled."""
-        task, source = self._task, self._task.connector
+        task = self._task
+        source = self._task.connector
         is_final = not task.alive or isinstance(task.failure, TaskFenced)
         if task.state is TaskState.FAILED and task.failure is not None and is_final:
             raise task.failure

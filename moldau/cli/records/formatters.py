@@ -71,7 +71,8 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
         "offset": message.offset(),
         "timestamp": message.timestamp()[1],
     }
-    key, content = message.key(), message.value()
+    key = message.key()
+    content = message.value()
     _put(shown, "key", key)
     _put(shown, "value", content)
     headers = []
@@ -90,7 +91,8 @@ def _piece(token: str) -> bytes | RecordFormatter:
 
     Literal text becomes bytes. A field becomes a function that formats this field of a record.
     """
-    lead, code = token[0], token[1:]
+    lead = token[0]
+    code = token[1:]
     if lead not in "%\\":
         return token.encode()
     if not code:

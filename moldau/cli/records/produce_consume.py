@@ -290,7 +290,8 @@ def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: Sh
     """Produce all of standard input to the topic."""
     from moldau.cli.records.record_writer import CliProducer, InputLineParser
 
-    parser, descriptor = InputLineParser(shape), sys.stdin.fileno()
+    parser = InputLineParser(shape)
+    descriptor = sys.stdin.fileno()
     prevalidate_file(descriptor, None if parser.takes_every_line else parser.check)
     writer = CliProducer(connection, topic, shape)
     ending.exit_message, writer.check = writer.unacknowledged_warning, ending.check

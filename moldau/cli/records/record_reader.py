@@ -376,7 +376,8 @@ class CliConsumer:
 
         Mark the partition as done once that offset is reached.
         """
-        key, offset = _key(record), record.offset() or 0
+        key = _key(record)
+        offset = record.offset() or 0
         end = self._ends.get(key, 0)  # a partition that was created after the start counts as empty
         if offset >= end - 1:
             self._close(key)
@@ -384,7 +385,8 @@ class CliConsumer:
 
     def _handle_event(self, event: Message) -> None:
         """Handle a partition EOF or an error. Raise the error if the client cannot recover from it."""
-        error, key = event.error(), _key(event)
+        error = event.error()
+        key = _key(event)
         if error is None or (self._group is None and not affects_groupless_consumer(error)):
             return
         if error.code() in _RECOVERABLE:

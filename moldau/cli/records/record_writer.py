@@ -104,7 +104,8 @@ class InputLineParser:
         self._origins = origins
         self._has_key_schema = bool(shape.encode_key and shape.encode_key.has_schema)
         self._has_value_schema = bool(shape.encode_value and shape.encode_value.has_schema)
-        self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
+        self._encode_key = shape.encode_key
+        self._encode_value = shape.encode_value
         # Drop the schema id header of data that is encoded again. Readers would otherwise use the header's old id
         # instead of the new id in the data.
         self._stale_headers = {
@@ -124,7 +125,8 @@ class InputLineParser:
         """
         if self.takes_every_line:
             return map(self._parse, lines)
-        parse, records = self._parse, []
+        parse = self._parse
+        records = []
         for number, line in enumerate(lines, self._lines + 1):
             try:
                 records.append(parse(line))
@@ -188,9 +190,11 @@ class InputLineParser:
         original topic is then removed.
         """
         if self._has_key_schema:
-            key, headers = None, without_origin(headers, is_key=True)
+            key = None
+            headers = without_origin(headers, is_key=True)
         if self._has_value_schema:
-            value, headers = None, without_origin(headers, is_key=False)
+            value = None
+            headers = without_origin(headers, is_key=False)
         if self._origins is not None and isinstance(source, str) and source != self._topic:
             headers += self._origins.added_headers(source, key, value, headers)
         return headers
@@ -336,7 +340,8 @@ class CliProducer:
         except (MoldauError, KafkaException):
             return  # keep the old producer, which reports the outage, and try again at the next call
         self.flush()
-        self._certificates, self._producer = certificates, producer
+        self._certificates = certificates
+        self._producer = producer
 
     def _produce_restored(self, key: bytes | None, value: bytes | None, headers: Any, origin: RecordOrigin) -> None:
         """Produce a record from a backup, with its original timestamp and partition where possible.
@@ -370,7 +375,8 @@ class CliProducer:
 
     def _check_topic(self) -> None:
         """Wait briefly for the topic to be created automatically. Raise NotFound if it or the partition is missing."""
-        timeout_s, partition = self._connection.timeout_s, self._partition
+        timeout_s = self._connection.timeout_s
+        partition = self._partition
         deadline = time.monotonic() + min(timeout_s, _CREATION_S)
         while True:
             known = self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic]
@@ -384,7 +390,8 @@ class CliProducer:
                     f"`moldau topic create {self._topic}` creates it or says why it cannot"
                 )
             self._producer.poll(0.05)
-        self._is_new_topic, self._is_missing = self._is_missing, False
+        self._is_new_topic = self._is_missing
+        self._is_missing = False
         if self._is_new_topic:
             count = len(known.partitions)
             message(f"Topic {self._topic} did not exist: created it with {count} partition{'' if count == 1 else 's'}.")

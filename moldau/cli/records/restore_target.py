@@ -58,7 +58,8 @@ def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
     restore = item.get("restore")
     if not isinstance(restore, dict) or "partitions" not in restore:
         return None
-    configs, replicas = dict(restore.get("configs", {})), int(restore.get("replicas", 0))
+    configs = dict(restore.get("configs", {}))
+    replicas = int(restore.get("replicas", 0))
     origin = RecordOrigin(item["partition"], item["timestamp"], restore["partitions"], configs, replicas)
     if any(type(number) is not int for number in origin[:3]) or not 0 <= origin.partition < origin.partitions:
         raise ValueError("the partition or the timestamp is invalid")

@@ -221,7 +221,8 @@ class CliShareConsumer:
         except (MoldauError, KafkaException):
             return  # keep the old consumer, which reports the outage, and try again at the next poll
         self._consumer.close()
-        self._consumer, self._certificates = consumer, certificates
+        self._consumer = consumer
+        self._certificates = certificates
 
     def _on_error(self, error: KafkaError) -> None:
         self._warnings(error)

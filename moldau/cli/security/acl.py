@@ -230,7 +230,8 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
         content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
         wanted = set(acl_text.parse(decode_text(content, file)))
     existing = set(acls(connection))
-    added, removed = sorted(wanted - existing), sorted(existing - wanted) if exact else []
+    added = sorted(wanted - existing)
+    removed = sorted(existing - wanted) if exact else []
     for sign, changed in (("+", added), ("-", removed)):
         for entry in changed:
             click.echo(f"{sign} {format_acl(entry)}")

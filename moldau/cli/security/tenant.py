@@ -380,7 +380,8 @@ def _shown(limit: Limit, number: int | None, missing: str) -> str:
 
 def _used_of(description: TenantDescription, limit: Limit) -> str:
     """Format a tenant's usage of a resource with its limit, such as "3 of 200"."""
-    used, most = _shown(limit, _used(description, limit), "?"), _limit(description, limit)
+    used = _shown(limit, _used(description, limit), "?")
+    most = _limit(description, limit)
     return used if most is None else f"{used} of {limit.show(most)}"
 
 

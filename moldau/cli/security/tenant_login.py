@@ -70,7 +70,8 @@ class LoginFile:
 
     def save(self, connection: Connection, tenant: Tenant) -> None:
         """Write the file with a new password, create the user, and warn if the login does not work."""
-        user, password = tenant.stored_user(self.user), secrets.token_urlsafe(PASSWORD_BYTES)
+        user = tenant.stored_user(self.user)
+        password = secrets.token_urlsafe(PASSWORD_BYTES)
         text = self._text(tenant, password)
         if replace := self._is_remnant(tenant):
             message(f"replacing {self.path}: its user {user} does not exist")
@@ -124,7 +125,8 @@ def login_file(connection: Connection, path: str, user: str, address: str | None
     if address is not None:
         protocol, bootstrap = _parse_address(address)
     elif current_protocol in SASL_PROTOCOLS:
-        protocol, bootstrap = current_protocol, _with_all_brokers(connection.bootstrap, addresses)
+        protocol = current_protocol
+        bootstrap = _with_all_brokers(connection.bootstrap, addresses)
     else:
         protocol, bootstrap = _sasl_listener(configs, [host for host, _ in addresses])
     tls = _trust(connection) if protocol == "SASL_SSL" else {}
@@ -202,7 +204,8 @@ def _trust(connection: Connection) -> dict[str, str]:
     The certificates are inline, so that the settings work on other machines. Private keys are never included.
     """
     settings = connection.settings
-    pem, location = settings.get("ssl.ca.pem", ""), settings.get("ssl.ca.location", "")
+    pem = settings.get("ssl.ca.pem", "")
+    location = settings.get("ssl.ca.location", "")
     if not pem and os.path.isfile(location):
         pem = Path(location).read_text("ascii", errors="replace")
     elif not pem and os.path.isdir(location):

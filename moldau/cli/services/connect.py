@@ -162,7 +162,8 @@ def _start_progress(worker: ConnectWorker, *, is_overdue: bool) -> StartProgress
 
 def _print_counts(worker: ConnectWorker) -> None:
     for name, connector in worker.connectors.items():
-        written, skipped = sum(task.records for task in connector.tasks), sum(task.skipped for task in connector.tasks)
+        written = sum(task.records for task in connector.tasks)
+        skipped = sum(task.skipped for task in connector.tasks)
         message(f"{name}: records written {written}, skipped {skipped}")
 
 
@@ -255,14 +256,16 @@ def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -
     try:
         if parts.scheme not in ("", "http", "https") or "," in name:
             raise ValueError
-        host, port = parts.hostname or "127.0.0.1", parts.port if parts.port is not None else 8083
+        host = parts.hostname or "127.0.0.1"
+        port = parts.port if parts.port is not None else 8083
     except ValueError:
         raise CliError(f"listeners={name} is not http://HOST:PORT or https://HOST:PORT", code=Exit.USAGE) from None
     if parts.scheme == "https" and not security.certificate:
         hint = "pass them with --certificate PATH, or set listeners.https.ssl.keystore.location"
         raise CliError(f"listeners={name} needs a key and a certificate", hint=hint, code=Exit.USAGE)
     try:
-        exposure, depth_max = "run code as this worker", worker.settings.json_depth_max
+        exposure = "run code as this worker"
+        depth_max = worker.settings.json_depth_max
         return open_listener(
             host, port, api.routes(), worker.connection, security, exposure=exposure, json_depth_max=depth_max
         )

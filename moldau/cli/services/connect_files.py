@@ -76,7 +76,8 @@ def _enter_platform(path: Path) -> ConfigFiles:
     from moldau.cli.common.platform_file import parse_platform, read_document
     from moldau.connect.runtime.config_files import ConfigFiles
 
-    context, document = click.get_current_context(), read_document(path)
+    context = click.get_current_context()
+    document = read_document(path)
     context.with_resource(chdir(path.parent))
     platform = parse_platform(path.name, document, (), os.environ)
     sections = {section.name: section.values for section in platform.sections}

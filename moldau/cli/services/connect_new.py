@@ -34,7 +34,8 @@ def new(kind: str, name: str, directory: Path | None) -> None:
         raise CliError(f"{name!r} is not a name such as weather or open-meteo", code=Exit.USAGE)
     words = re.split(r"[-_]", name)
     words = [*words[:-1], kind] if len(words) > 1 and words[-1].lower() == kind else [*words, kind]
-    module, package = "_".join(words).lower(), "-".join(words).lower()
+    module = "_".join(words).lower()
+    package = "-".join(words).lower()
     class_name = "".join(word[0].upper() + word[1:] for word in words)
     _require_free(module, class_name)
     directory = directory or Path(package)
@@ -50,7 +51,8 @@ def new(kind: str, name: str, directory: Path | None) -> None:
         for path, source in sources.items()
     }
     write_project(directory, files, f"name a new directory: `moldau connect new {kind} {name} DIRECTORY`")
-    python, moldau = python_command(anywhere=True), command_prefix(anywhere=True)
+    python = python_command(anywhere=True)
+    moldau = command_prefix(anywhere=True)
     steps = [
         f"cd {shlex.quote(str(directory))}",
         f"{python} -m pip install -e . pytest",

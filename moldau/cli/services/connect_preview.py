@@ -77,7 +77,8 @@ def validated_connectors(connectors: list[dict[str, str]], settings: WorkerSetti
     from moldau.connect import BadSettings
     from moldau.connect.runtime.config import validate_config
 
-    configs, wrong = [], []
+    configs = []
+    wrong = []
     for connector in connectors:
         try:
             configs.append(validate_config(connector, settings))
@@ -136,7 +137,8 @@ def _trace_row(connector: str, trace: Trace, redact: Callable[[str], str]) -> di
         }
         for step in trace.steps
     ]
-    record, error = _record_row(trace.record, redact), _readable(trace.error, redact)
+    record = _record_row(trace.record, redact)
+    error = _readable(trace.error, redact)
     return {"connector": connector, "input": record, "error": error, "steps": steps}
 
 
@@ -179,7 +181,8 @@ def _lines(number: int, row: Mapping[str, Any]) -> Iterator[str]:
     if row["error"]:
         yield f"  rejected: {row['error']}"
     for step in row["steps"]:
-        title, records = f"  after {step['name']} ({step['type'].rpartition('transforms.')[2]})", step["records"]
+        title = f"  after {step['name']} ({step['type'].rpartition('transforms.')[2]})"
+        records = step["records"]
         if not records:
             yield f"{title}: rejected: {step['error']}" if step["error"] else f"{title}: dropped"
         elif records == before:

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 _FILE = click.Path(exists=True, dir_okay=False)
 _COUNTS = ("missing", "extra", "different", "changing")
 _BAR_WIDTH = 30
-_REDRAW_S, _PRINT_S = 0.1, 10.0
+_REDRAW_S = 0.1
+_PRINT_S = 10.0
 _LONGEST_VALUE = 80
 
 

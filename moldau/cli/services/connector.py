@@ -27,7 +27,8 @@ from moldau.core.base.text import decode_text
 
 DEFAULT_URL = "http://localhost:8083"
 _TIMEOUT_S = 60.0  # long, because a worker may respond only after the connector's tasks have stopped
-_INVALID, _NOT_FOUND = 400, 404
+_INVALID = 400
+_NOT_FOUND = 404
 _DENIED = (401, 403)
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
@@ -260,11 +261,14 @@ def repair(client: ConnectClient, name: str, accept_loss: bool, rebuild: bool, y
     if accept_loss and rebuild:
         raise click.UsageError("--accept-loss and --rebuild cannot be combined")
     is_sink = client.connector(name).kind == "sink"
-    mode, effect = "reread", "Its target keeps the lost records" if is_sink else "It reads all its input again"
+    mode = "reread"
+    effect = "Its target keeps the lost records" if is_sink else "It reads all its input again"
     if rebuild:
-        mode, effect = "rebuild", "All rows of its tables are deleted, including rows that others wrote"
+        mode = "rebuild"
+        effect = "All rows of its tables are deleted, including rows that others wrote"
     elif accept_loss:
-        mode, effect = "accept-loss", "Records may be missing, and stale rows may stay"
+        mode = "accept-loss"
+        effect = "Records may be missing, and stale rows may stay"
     confirm(f"Repair {name}? {effect}.", yes=yes)
     message(client.repair(name, mode))
 

@@ -194,7 +194,8 @@ def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
                 "--tenant-service needs TENANT:connect=URL, TENANT:program=[NAME=]URL or TENANT:projection=[NAME=]URL",
                 code=Exit.USAGE,
             )
-        services, address = by_tenant.get(tenant, TenantServices()), part_address("--tenant-service", url)
+        services = by_tenant.get(tenant, TenantServices())
+        address = part_address("--tenant-service", url)
         if kind == "program":
             by_tenant[tenant] = replace(services, programs=[*services.programs, address])
         elif kind == "projection":

@@ -127,7 +127,8 @@ async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backw
         if backwards:
             upto = events[-1].version - 1
         else:
-            after, upto = events[-1].version, upto or page.version
+            after = events[-1].version
+            upto = upto or page.version
     return events
 
 
@@ -139,7 +140,8 @@ async def _read_all(log: EventLog, after: int, limit: int, receipts: bool) -> li
     """
     events: list[StoredEvent] = []
     for partition in range(log.partitions):
-        offset, end = 0, await log.end(partition)
+        offset = 0
+        end = await log.end(partition)
         deleted = (await log.deleted_since(partition, 0)).streams
         while offset < end and len(events) < limit:
             page = await log.fetch(partition, offset)

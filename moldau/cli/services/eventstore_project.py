@@ -80,7 +80,8 @@ def project(
     host, port = split_address(http) if http else ("", 0)
     last_failure = LastFailure(port, ProjectionReport)
     with last_failure.recording():
-        view, stores = find_object(projection, Projection), [find_store(name, connection) for name in store]
+        view = find_object(projection, Projection)
+        stores = [find_store(name, connection) for name in store]
     topics = [events.topic for events in stores]
     if len(set(topics)) < len(topics):
         raise CliError("name each store only once", code=Exit.USAGE)

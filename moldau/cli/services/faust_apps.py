@@ -52,7 +52,8 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
     app: Any = find_object(program, object)
     is_chosen = connection.bootstrap != DEFAULT_BOOTSTRAP or click.get_current_context().params.get("bootstrap")
     if on_platform := program_connection(connection, ",".join(f"{url.host}:{url.port}" for url in app.conf.broker), {}):
-        connection, is_chosen = on_platform, True
+        connection = on_platform
+        is_chosen = True
     if not is_chosen and "security.protocol" in connection.settings:
         raise CliError(
             "overriding the app's security settings also needs the broker's address: add -b", code=Exit.USAGE

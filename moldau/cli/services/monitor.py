@@ -52,7 +52,8 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
     pipeline = PipelineMonitor(
         connection, options["connect"], programs, projections, subscriptions, health_timeout_ms=timeout_ms
     )
-    exporter, stopping = HealthExporter(message, with_errors=errors), ShutdownFlag()
+    exporter = HealthExporter(message, with_errors=errors)
+    stopping = ShutdownFlag()
     problems: tuple[str, ...] = ()
     with closing(pipeline), shutdown_on_signals(stopping), exporter.serving(listen, "--listen"):
         notify_ready()

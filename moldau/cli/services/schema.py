@@ -222,7 +222,8 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
     if file is not None:
         before = client.version(subject, old or "latest")
         text = decode_text(Path(file).read_bytes(), file)
-        after, name = RegisteredSchema(0, before.kind, text), file
+        after = RegisteredSchema(0, before.kind, text)
+        name = file
     else:
         after = client.version(subject, new)
         before = client.version(subject, old or _before(client, subject, after.version))

@@ -25,10 +25,12 @@ def edit_commands(section: str = "") -> dict[str, str]:
     # Under `moldau up`, suggest the reset command without -b. With -b, that command would not use the platform's login.
     if section:
         run = ["moldau", "up", "--set"]
-        rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"
+        rebuild = f"{section}.rebuild=true"
+        keep_state = f"{section}.keep-state=true"
     else:
         options = [words for name, words in given_options().items() if name not in _NOT_REPEATED]
         run = ["moldau", "streams", "run", program, *(word for words in options for word in words)]
-        rebuild, keep_state = "--rebuild", "--keep-state"
+        rebuild = "--rebuild"
+        keep_state = "--keep-state"
         reset += connection_words()
     return {REBUILD: shlex.join([*run, rebuild]), KEEP_STATE: shlex.join([*run, keep_state]), RESET: shlex.join(reset)}

@@ -133,7 +133,8 @@ def sql(
             )
         output = _BY_SUFFIX.get(suffix, output)
     if query and query.lower().endswith(".sql") and (os.path.isfile(query) or len(query.split()) == 1):
-        files, query = [*files, query], None
+        files = [*files, query]
+        query = None
     is_shell = not query and not files and sys.stdin.isatty()
     if is_shell and (to or output == "parquet"):
         raise click.UsageError("--to and --output parquet need a query; in the shell, write COPY (QUERY) TO 'FILE'")

@@ -56,7 +56,8 @@ def write_result(
 
 def _relation(connection: duckdb.DuckDBPyConnection, result: Result, *, is_parquet: bool) -> duckdb.DuckDBPyRelation:
     """Return a query's result as a DuckDB relation. Casts restore the types that Arrow lacks, such as JSON."""
-    names, types = _unique(result.columns), result.types
+    names = _unique(result.columns)
+    types = result.types
     if is_parquet:
         types = [_TYPE_WORD.sub(lambda word: _PARQUET_TYPES.get(word[0], word[0]), kind) for kind in types]
     schema = pa.schema(field.with_name(name) for field, name in zip(result.schema, names, strict=True))
@@ -67,7 +68,8 @@ def _relation(connection: duckdb.DuckDBPyConnection, result: Result, *, is_parqu
 
 def _unique(names: Sequence[str]) -> list[str]:
     """Make column names unique. A second `id` becomes `id_1`, so that it does not replace the first in JSON."""
-    original, unique = {name.lower() for name in names}, dict[str, str]()
+    original = {name.lower() for name in names}
+    unique = dict[str, str]()
     for name in names:
         numbered = (f"{name}_{number}" for number in count(1) if f"{name.lower()}_{number}" not in original)
         chosen = name if name.lower() not in unique else next(new for new in numbered if new.lower() not in unique)
@@ -113,7 +115,8 @@ def _table(rows: duckdb.DuckDBPyRelation, result: Result) -> Iterator[str]:
         return
     header = list(map(printable, result.columns))
     is_number = [bool(_NUMBER.fullmatch(kind)) for kind in result.types]
-    widths, pages = [0] * len(header), _cell_pages(rows)
+    widths = [0] * len(header)
+    pages = _cell_pages(rows)
     page = [header, *next(pages, [])]
     while page:
         columns = []

@@ -69,7 +69,8 @@ def load_when_registered(path: str, settings: Mapping[str, str]) -> App:
     from moldau.cli.common.readiness import notify_problem, notify_ready
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
-    stopping, reported = ShutdownFlag(), ""
+    stopping = ShutdownFlag()
+    reported = ""
     with shutdown_on_signals(stopping):
         while not stopping.is_requested:
             try:

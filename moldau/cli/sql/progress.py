@@ -21,7 +21,8 @@ def query_with_progress(database: Database, statement: str) -> Result:
 
     Ctrl-C cancels the statement. KeyboardInterrupt is raised only when the database is ready for the next statement.
     """
-    started_s, is_shown = time.monotonic(), False
+    started_s = time.monotonic()
+    is_shown = False
     with ThreadPoolExecutor(1, "query") as executor:
         future = executor.submit(database.query, statement)
         try:

@@ -104,7 +104,8 @@ class Shell:
         with self._runner.database.snapshot():
             for result in self._runner.results(text, file):
                 with closing(result):
-                    elapsed_s, count = time.monotonic() - started_s, result.row_count
+                    elapsed_s = time.monotonic() - started_s
+                    count = result.row_count
                     self._runner.write(result, sys.stdout.buffer, rows_max)
                 more = (
                     f"; the first {rows_max:,} are shown, .maxrows 0 shows all" if rows_max and count > rows_max else ""

@@ -26,7 +26,8 @@ from moldau.security.acl import (
 )
 from moldau.security.acl_text import word
 
-SUPER_USERS, ALLOW_WITHOUT_ACL = "super.users", "allow.everyone.if.no.acl.found"
+SUPER_USERS = "super.users"
+ALLOW_WITHOUT_ACL = "allow.everyone.if.no.acl.found"
 
 
 class AuthorizerSettings(NamedTuple):

@@ -27,11 +27,17 @@ from moldau.core.protocol.messages.list_config_resources import ListConfigResour
 from moldau.core.protocol.mirrors import MIRROR
 from moldau.core.protocol.schema import schema_of
 
-TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
+TOPIC_RESOURCE = 2
+BROKER_RESOURCE = 4
+GROUP_RESOURCE = 32
 # The prefixes of topic configs that name a folder in remote storage or a mirror. Tools must not copy them.
 MANAGED_CONFIGS = ("moldau.remote.", "moldau.mirror")
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
-TOPIC_SOURCE, BROKER_SOURCE, BROKER_DEFAULT_SOURCE, STATIC_SOURCE, GROUP_SOURCE = 1, 2, 3, 4, 8
+TOPIC_SOURCE = 1
+BROKER_SOURCE = 2
+BROKER_DEFAULT_SOURCE = 3
+STATIC_SOURCE = 4
+GROUP_SOURCE = 8
 _SOURCES = {
     TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
     BROKER_SOURCE: "DYNAMIC_BROKER_CONFIG",

@@ -12,7 +12,8 @@ from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 # Partitions are sent in batches, because the controller limits the metadata records that one request may write.
 PARTITIONS_PER_REQUEST = 1000
 

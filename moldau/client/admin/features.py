@@ -15,7 +15,9 @@ from moldau.core.protocol.messages.update_features import (
     UpdateFeaturesResponse,
 )
 
-UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
+UPGRADE = 1
+SAFE_DOWNGRADE = 2
+UNSAFE_DOWNGRADE = 3
 
 
 @dataclass(frozen=True, slots=True)

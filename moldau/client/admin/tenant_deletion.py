@@ -60,7 +60,8 @@ def tenant_contents(connection: Connection, name: str) -> TenantContents:
     """Return everything that would be deleted with a tenant. Raise NotFound if the tenant does not exist."""
     tenant = tenants.describe_tenant(connection, name).tenant
     with BrokerPool(connection) as brokers:
-        topics, configured = _resources(brokers, tenant, TOPIC_RESOURCE), _resources(brokers, tenant, GROUP_RESOURCE)
+        topics = _resources(brokers, tenant, TOPIC_RESOURCE)
+        configured = _resources(brokers, tenant, GROUP_RESOURCE)
     return TenantContents(
         topics=topics,
         groups=tenants.groups_of(connection, name),
@@ -143,10 +144,12 @@ def _await_coordinators(connection: Connection, name: str) -> None:
 
     Raise KafkaError if they stop making progress.
     """
-    fewest, deadline = None, 0.0
+    fewest = None
+    deadline = 0.0
     while left := [*tenants.transactional_ids_of(connection, name), *tenants.groups_of(connection, name)]:
         if fewest is None or len(left) < fewest:
-            fewest, deadline = len(left), time.monotonic() + connection.timeout_s + PURGE_PAUSE_S
+            fewest = len(left)
+            deadline = time.monotonic() + connection.timeout_s + PURGE_PAUSE_S
         elif time.monotonic() > deadline:
             text = f"cannot delete these groups or transactional ids (still in use, or writes fail): {some_of(left)}"
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, text)

@@ -28,7 +28,8 @@ def within_bound(topic: str, configs: Mapping[str, str], rejection: str) -> dict
     limit = limit_in(rejection)
     if limit is None or not limit.setting.startswith((TOPIC_MIN, TOPIC_MAX)):
         return None
-    key, bound = limit.setting.split(".", 2)[2], str(limit.value)
+    key = limit.setting.split(".", 2)[2]
+    bound = str(limit.value)
     if configs.get(key, bound) == bound:
         return None
     level = logging.WARNING if limit.setting.startswith(TOPIC_MAX + "retention.") else logging.INFO

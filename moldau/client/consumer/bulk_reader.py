@@ -376,7 +376,8 @@ class BulkReader:
     def _raise_failure(self) -> None:
         """Raise the error that was held back until the data before it had been returned, if there is one."""
         if self._failure is not None:
-            failure, self._failure = self._failure, None
+            failure = self._failure
+            self._failure = None
             raise failure
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
@@ -545,7 +546,8 @@ class BulkReader:
 
     def _note_stall(self, key: PartitionKey, flight: _InFlightFetch) -> None:
         """Set `problem` if a fetch was empty although the partition has more records. Warn once if this lasts."""
-        position, now_s = self._positions.get(key), time.monotonic()
+        position = self._positions.get(key)
+        now_s = time.monotonic()
         if position is None or position != flight.positions.get(key) or position >= self._ends.get(key, position):
             return
         self.problem = f"{key[0]}-{key[1]}: its leader has not sent offset {position} yet; {REMOTE_HINT}"

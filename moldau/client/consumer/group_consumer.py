@@ -20,7 +20,8 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 RebalanceCallback = Callable[[Consumer, list[TopicPartition]], None]
 
-_LEAVE_S, _LEAVE_POLL_S = 2.0, 0.005
+_LEAVE_S = 2.0
+_LEAVE_POLL_S = 0.005
 
 
 def rebalances_incrementally(settings: Mapping[str, Any]) -> bool:
@@ -61,7 +62,9 @@ class GroupConsumer(Consumer):
 
     def close(self) -> None:
         """Poll pending rebalances, then close."""
-        is_member, self._is_subscribed, self._is_closing = self._is_subscribed, False, True
+        is_member = self._is_subscribed
+        self._is_subscribed = False
+        self._is_closing = True
         try:
             if is_member and self._stop_reading():
                 while self.poll(0) is not None:  # discard queued errors, to reach the rebalance event

@@ -30,7 +30,8 @@ BYTES_DEFAULT = 2 << 20  # the default number of bytes that one call may fetch f
 
 # These divisors keep one partition from using the whole byte limit. Counting its records may use 1/8 of the limit, and
 # sampling its rate may use 1/64.
-_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64
+_PARTITION_SHARE = 8
+_SAMPLE_SHARE = 64
 _FETCHES_MAX = 16  # the most fetches that one call sends to a broker; the next call continues
 _DOWNLOAD_WAIT_S = 1.0  # how long one call waits for a broker that reads from remote storage
 # A lag of up to this many offsets is counted at once. Counting a larger lag can wait until the consumer's offset stops
@@ -161,17 +162,22 @@ class RecordCounter:
         Partitions that are missing from `ends` are skipped. Raise KafkaError or LoginFailed if a broker rejects a
         fetch.
         """
-        now_s, by_name = self._now(), {topic.name: topic for topic in topics}
-        former, self._scans, due = self._scans, {}, []
+        now_s = self._now()
+        by_name = {topic.name: topic for topic in topics}
+        former = self._scans
+        self._scans = {}
+        due = []
         for key, offset in offsets:
             if key not in ends:
                 continue
             place = by_name[key[0]].id if key[0] in by_name else "", (key, offset)
             began_s, scan = former.get(place) or (now_s, RangeScan(key, offset, offset))
             if scan.reached > max(offset, ends[key]):  # the log was truncated
-                began_s, scan = now_s, RangeScan(key, offset, offset)
+                began_s = now_s
+                scan = RangeScan(key, offset, offset)
             elif scan.first is not None and now_s - began_s > _RECOUNT_S:
-                began_s, scan = now_s, _from_first_record(scan, scan.first)
+                began_s = now_s
+                scan = _from_first_record(scan, scan.first)
             self._scans[place] = began_s, scan
             if not self._waits or place in former or ends[key] - offset <= _FEW_OFFSETS:
                 due.append((scan, ends[key]))
@@ -268,7 +274,8 @@ def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], l
         if not asked or left <= 0 or waited_s >= _DOWNLOAD_WAIT_S:
             return
         request = _request({key: scan.reached for key, (scan, _) in asked.items()}, left, scan_bytes)
-        left_before, sent_s = left, time.monotonic()
+        left_before = left
+        sent_s = time.monotonic()
         for topic in brokers.node(leader).ask(request, FetchResponse, _BY_NAME).responses:
             for data in topic.partitions:
                 scan, end = asked[topic.topic, data.partition_index]

@@ -216,7 +216,8 @@ class Applier:
                 self._cluster.add_partitions(name, change.value.partitions or 1, validate_only=validate_only)
         for name, size in new_topics.items():
             configs = setting.pop(name, {})
-            partitions, replicas = size.partitions or -1, size.replicas or -1
+            partitions = size.partitions or -1
+            replicas = size.replicas or -1
             self._cluster.create_topic(name, partitions, replicas, configs, validate_only=validate_only)
         for name in {**setting, **removing}:
             self._cluster.alter_topic(name, setting[name], removing[name], validate_only=validate_only)
@@ -224,7 +225,8 @@ class Applier:
     def _users(self, changes: Sequence[PlannedChange]) -> None:
         """Set the passwords of new or changed users, and delete the credentials of pruned users."""
         for change in changes:
-            name, mechanism = change.key.name, MECHANISMS[change.key.part]
+            name = change.key.name
+            mechanism = MECHANISMS[change.key.part]
             if isinstance(change.value, PasswordSource):
                 set_password(self._connection, name, password(change.value), [mechanism])
             else:

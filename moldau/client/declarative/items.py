@@ -22,9 +22,17 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError, MoldauError
 
-TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR = "topic", "setting", "user", "acl", "quota", "connector"
-TENANT, TENANT_SETTING, SHARE = "tenant", "tenant-setting", "share"
-GROUP_SETTING, MIRROR = "group-setting", "mirror"
+TOPIC = "topic"
+SETTING = "setting"
+USER = "user"
+ACL = "acl"
+QUOTA = "quota"
+CONNECTOR = "connector"
+TENANT = "tenant"
+TENANT_SETTING = "tenant-setting"
+SHARE = "share"
+GROUP_SETTING = "group-setting"
+MIRROR = "mirror"
 TENANT_KINDS = (TENANT, TENANT_SETTING, SHARE)
 KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, GROUP_SETTING, USER, ACL, QUOTA, MIRROR, CONNECTOR)
 

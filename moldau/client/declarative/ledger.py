@@ -91,7 +91,8 @@ class Ledger:
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
             return dedicated
         self._read(NAME)
-        has_records, self.made = bool(self.made), {}
+        has_records = bool(self.made)
+        self.made = {}
         return NAME if has_records else dedicated
 
     def _right(self, operations: str, optional: str) -> RequiredAcl:

@@ -56,5 +56,6 @@ def change_mirrors(connection: Connection, changes: Sequence[PlannedChange]) -> 
             elif sign == CREATE:
                 start_mirror(connection, name, with_login(mirror.settings, mirror.login_file))
             else:
-                settings, stored = with_login(mirror.settings, mirror.login_file), mirror_settings(brokers, name)
+                settings = with_login(mirror.settings, mirror.login_file)
+                stored = mirror_settings(brokers, name)
                 alter_mirror(brokers, name, settings, public_settings(stored).keys() - settings.keys())

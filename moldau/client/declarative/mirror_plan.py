@@ -25,7 +25,8 @@ def held_by_mirrors(
     """
     held = {}
     for name, mirror in _active_mirrors(current).items():
-        config, topics = mirror_config(mirror.settings), set(mirror.topics)
+        config = mirror_config(mirror.settings)
+        topics = set(mirror.topics)
         for key in (*wanted, *made):
             follows_source = key.kind == TOPIC or (key.kind == SETTING and is_copied(config, key.part))
             is_needed = key in (ItemKey(MIRROR, name), ItemKey(TENANT, config.tenant))

@@ -97,7 +97,8 @@ def declare_topic(name: str, table: DocumentTable, source: str, wanted: Declared
 
 def _mirror(table: DocumentTable, source: str) -> MirrorItem:
     """Parse one table of `mirrors`. The path in `from-config` is relative to the declaring file `source`."""
-    login_file, settings = table.text("from-config"), {SERVERS: table.text("from")}
+    login_file = table.text("from-config")
+    settings = {SERVERS: table.text("from")}
     settings |= texts(table.left, table.where)
     try:
         require_public(settings)
@@ -145,7 +146,8 @@ def _role_keys(row: DocumentTable) -> list[ItemKey]:
 
     If the row has a `tenant`, the names in the row are written without that tenant's prefix.
     """
-    principal, tenant = row.text("principal"), row.text("tenant")
+    principal = row.text("principal")
+    tenant = row.text("tenant")
     if not principal:
         raise InvalidDeclaration(f"{row.where}: `principal` is missing, such as User:app")
     if tenant and (problem := tenant_name_problem(tenant)) is not None:

@@ -33,7 +33,9 @@ from moldau.client.mirrors.mirror_admin import SERVERS
 from moldau.core.protocol.mirrors import PROMOTED, STOPPING
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
-CREATE, CHANGE, DELETE = "+", "~", "-"
+CREATE = "+"
+CHANGE = "~"
+DELETE = "-"
 
 # Some kinds of item belong to a parent, as a setting belongs to its topic. Such an item is deleted with its parent. Its
 # entry in the ledger (the list of items that earlier runs created) contains the parent's id.
@@ -84,7 +86,8 @@ def plan(
             continue
         if key.kind == TENANT_SETTING and value == UNLIMITED:
             text = f"{key} (was {current.get(key)})"
-            change, problem = PlannedChange(DELETE, key, None, text) if key in current else None, ""
+            change = PlannedChange(DELETE, key, None, text) if key in current else None
+            problem = ""
         elif key not in current:
             change, problem = _created(key, value)
         elif key.kind == SHARE and key in made and value != current[key]:
@@ -141,7 +144,8 @@ def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemK
     """
     skipped = {}
     for key, size in wanted.items():
-        actual, name = current.get(key), key.name
+        actual = current.get(key)
+        name = key.name
         if not (isinstance(size, TopicSize) and isinstance(actual, TopicSize)) or size.replicas in (
             None,
             actual.replicas,
@@ -302,7 +306,8 @@ def _setting(name: str, before: str | None, after: str | None) -> str:
     """Describe the change of one setting of a connector or mirror without revealing a secret."""
     if after is None:
         return f"{name} is removed"
-    before, after = before and hide_value(name, before), hide_value(name, after)
+    before = before and hide_value(name, before)
+    after = hide_value(name, after)
     if HIDDEN in (before, after) or before == after:
         return f"{name} changes"
     return f"{name} = {after}" + (f" (was {before})" if before is not None else "")

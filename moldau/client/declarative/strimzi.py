@@ -29,7 +29,9 @@ from moldau.security.sasl.scram import ScramMechanism
 
 GROUP = "kafka.strimzi.io"
 CLUSTER_LABEL = "strimzi.io/cluster"
-SCRAM, TLS, TLS_EXTERNAL = "scram-sha-512", "tls", "tls-external"
+SCRAM = "scram-sha-512"
+TLS = "tls"
+TLS_EXTERNAL = "tls-external"
 _QUOTAS = {
     "producerByteRate": "producer_byte_rate",
     "consumerByteRate": "consumer_byte_rate",
@@ -53,7 +55,8 @@ def declare(documents: Iterable[Document], wanted: DeclaredState, cluster: str =
     resources = _of_one_cluster([resource for document in documents for resource in _unpacked(*document)], cluster)
     secrets = {_name(content): content for _, content in resources if content["kind"] == "Secret"}
     for source, content in resources:
-        kind, version = str(content["kind"]), str(content["apiVersion"])
+        kind = str(content["kind"])
+        version = str(content["apiVersion"])
         read = _KINDS.get(kind) if version.partition("/")[0] == GROUP else None
         if read is not None:
             name = _name(content)
@@ -158,9 +161,11 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
     beside the file `source`.
     """
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
-    secret, key = reference.text("name"), reference.text("key")
+    secret = reference.text("name")
+    key = reference.text("key")
     if not secret and name in secrets:  # Strimzi names a generated Secret after its user
-        secret, key = name, "password"
+        secret = name
+        key = "password"
     if not secret:
         return PasswordSource(made=relative_to_source(source, f"{name}.password"))
     content = secrets.get(secret)
@@ -170,10 +175,8 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
             f"output of: kubectl get secret {secret} -o yaml"
         )
     where = f"Secret {secret}"
-    plain, encoded = (
-        DocumentTable(content.get("stringData"), where).left,
-        DocumentTable(content.get("data"), where).left,
-    )
+    plain = DocumentTable(content.get("stringData"), where).left
+    encoded = DocumentTable(content.get("data"), where).left
     if key in plain:
         return PasswordSource(text=text_of(plain[key], where))
     try:

@@ -67,7 +67,8 @@ def tenant_problems(connection: Connection, changes: Sequence[PlannedChange]) ->
     unsettled = {change.key.name for change in changes if change.key.kind == SHARE and change.sign == DELETE}
     checks = [(change_tenant, part) for part in by_tenant.values()]
     for change in changes:
-        reader, topic = change.key.name, str(change.value)
+        reader = change.key.name
+        topic = str(change.value)
         needs = {(TENANT, reader), (TENANT, topic.partition(NAME_SEPARATOR)[0]), (TOPIC, topic)}
         if change.key.kind == SHARE and change.sign == CREATE and reader not in unsettled and not needs & new:
             checks.append((change_shares, [change]))

@@ -37,7 +37,8 @@ class TenantOwners:
 
 def _tenant_names(key: ItemKey) -> list[str]:
     """Return the prefixes in an item's user and resource names that could be tenant names."""
-    users, resources = [], []
+    users = []
+    resources = []
     if key.kind == USER:
         users = [key.name]
     elif key.kind == QUOTA:

@@ -75,7 +75,8 @@ def _bound_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int
     """Yield an error for each planned topic config or replication factor outside its tenant's bounds."""
     for key, value in changed.items():
         if key.kind == TOPIC and key not in current and isinstance(value, TopicSize) and value.replicas:
-            setting, number = "replication.factor", value.replicas
+            setting = "replication.factor"
+            number = value.replicas
         elif key.kind == SETTING and _WHOLE_NUMBER.fullmatch(str(value)):
             setting, number = key.part, int(str(value))
         else:

@@ -48,7 +48,8 @@ def declare_tenant(name: str, table: DocumentTable, source: str, wanted: Declare
         wanted.add(ItemKey(TENANT_SETTING, name, key), value, source)
     for row in table.rows("shares"):
         share = DocumentTable(row, f"{table.where}: shares")
-        topic, reader = share.text("topic"), share.text("with")
+        topic = share.text("topic")
+        reader = share.text("with")
         alias = share.text("as", topic)
         share.end("topic, with, as")
         if not topic or not reader:
@@ -110,7 +111,8 @@ def tenant_tables(items: Mapping[ItemKey, ItemValue]) -> dict[str, dict[str, Any
     """Build the `tenants` section of an export file from the items."""
     tables: dict[str, dict[str, Any]] = {key.name: {} for key in sorted(items) if key.kind == TENANT}
     for key in sorted(item for item in items if item.kind == TENANT_SETTING):
-        table, value = tables.setdefault(key.name, {}), str(items[key])
+        table = tables.setdefault(key.name, {})
+        value = str(items[key])
         if key.part == ADMINS:
             table[ADMINS] = value.splitlines()
         elif key.part in _SWITCHES:

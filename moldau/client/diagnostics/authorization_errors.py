@@ -12,7 +12,10 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.core.base.errors import ErrorCode
 
-TOPIC, GROUP, TRANSACTIONAL_ID, CLUSTER = "topic", "group", "transactional-id", "cluster"
+TOPIC = "topic"
+GROUP = "group"
+TRANSACTIONAL_ID = "transactional-id"
+CLUSTER = "cluster"
 _CODES = {
     TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,

@@ -210,7 +210,8 @@ class FailureWatch:
         """
         long = waited_s > USUAL_WAIT_S
         should_probe = self._had_error or (long and not self._probed)
-        self._had_error, self._probed = False, long
+        self._had_error = False
+        self._probed = long
         if should_probe:
             self.check_now()
 

@@ -56,7 +56,8 @@ def unhealthy_among(documents: Iterable[Mapping[str, Any]]) -> list[UnhealthyMir
     """Return a summary of each status document that has a problem."""
     mirrors = []
     for document in (document for document in documents if document["problems"]):
-        name, (first, *others) = document["name"], document["problems"]
+        name = document["name"]
+        first, *others = document["problems"]
         text = first["problem"] + (f" ({some_of(first['partitions'])})" if first["partitions"] else "")
         text += f"; `moldau mirror status {name}` shows {len(others)} more" if others else ""
         mirrors.append(UnhealthyMirror(name, text, first["next_step"] or f"see `moldau mirror status {name}`"))

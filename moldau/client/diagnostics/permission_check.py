@@ -24,7 +24,9 @@ logger = logging.getLogger("moldau.client")
 CHECK_TIMEOUT_S = 3.0
 # These constants are repeated here because importing `authorization_errors` would load librdkafka, which the event
 # store does not need.
-TOPIC, GROUP, TRANSACTIONAL_ID = "topic", "group", "transactional-id"
+TOPIC = "topic"
+GROUP = "group"
+TRANSACTIONAL_ID = "transactional-id"
 CODES = {
     TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
@@ -66,7 +68,8 @@ def require_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
 
     missing = sorted(missing_permissions(connection, rights), key=lambda right: not right.is_vital)
     if missing and missing[0].is_vital:
-        advice, text = _advice(connection, missing), explanation(connection, missing)
+        advice = _advice(connection, missing)
+        text = explanation(connection, missing)
         text = text.removesuffix(advice) + share_aware_advice(connection, text, advice)
         raise KafkaException(KafkaError(int(CODES[missing[0].kind]), text))
     if missing:

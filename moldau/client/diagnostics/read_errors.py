@@ -18,7 +18,8 @@ def read_error(error: KafkaError, place: str) -> KafkaException:
 
 def consumer_error(event: Message) -> KafkaException:
     """Return the exception to raise for a polled message that has an error."""
-    error, offset = event.error(), event.offset()
+    error = event.error()
+    offset = event.offset()
     assert error is not None
     place = f"{event.topic()}-{event.partition()}"
     return read_error(error, place if offset is None or offset < 0 else f"{place}, offset {offset}")

@@ -23,7 +23,10 @@ _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 mi
 _MAY_BE_MIRRORED = "A mirrored topic also rejects writes with this error until it is promoted."
 _THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
 
-_STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
+_STORAGE = "max.storage.bytes"
+_GROUPS = "max.groups"
+_PRODUCER_IDS = "max.producer.ids"
+_PARTITIONS = "max.partitions"
 _REMOTE_STORAGE = "max.remote.storage.bytes"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
 _PRODUCE_RATE = "max.produce.bytes.per.second"
@@ -55,7 +58,8 @@ def limit_note(connection: Connection, error_text: str) -> str:
     suspects = list(dict.fromkeys(limit for part, limits in _SUSPECTS.items() if part in words for limit in limits))
     if not suspects or limit_in(error_text) is not None:
         return ""
-    quick, name = connection.with_timeout_at_most(_LOOKUP_S), connection.tenant
+    quick = connection.with_timeout_at_most(_LOOKUP_S)
+    name = connection.tenant
     try:
         with BrokerPool(quick) as brokers:
             name = own_tenant(brokers)
@@ -94,10 +98,12 @@ def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejection
     or a new topic may need more partitions than remain. `by_rejections` enables a fallback for this case: if no limit
     is reached, report the limits that have rejected requests.
     """
-    full, rejecting = [], []
+    full = []
+    rejecting = []
     for setting in suspects:
         if setting in tenant.settings:
-            limit, used = int(tenant.settings[setting]), int(tenant.usage.get(setting.removeprefix("max."), 0))
+            limit = int(tenant.settings[setting])
+            used = int(tenant.usage.get(setting.removeprefix("max."), 0))
             next_step = _NEXT_STEP_FOR_IDS if setting == _PRODUCER_IDS else _NEXT_STEP
             if setting == _MESSAGE_BYTES:
                 full.append(LimitReached(tenant.name, setting, limit, "its topics cannot accept larger batches"))

@@ -48,7 +48,8 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 
-READ_UNCOMMITTED, READ_COMMITTED = 0, 1
+READ_UNCOMMITTED = 0
+READ_COMMITTED = 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
@@ -167,7 +168,8 @@ class AsyncTopic:
             index = part.partition_index
             leader = self._newest.get(index)
             if leader is not None and 0 <= part.leader_epoch < leader.epoch:
-                self.leaders[index], stale = leader, True
+                self.leaders[index] = leader
+                stale = True
             elif part.leader_id in nodes:
                 self.leaders[index] = self._newest[index] = LeaderAndEpoch(nodes[part.leader_id], part.leader_epoch)
                 self._interruptions += leader not in (None, self.leaders[index])
@@ -359,12 +361,14 @@ class AsyncTopic:
         The broker returns nothing while it downloads the records from remote storage. This method then retries until
         the connection's timeout, so an empty result never means a gap in the log.
         """
-        now, deadline = asyncio.get_running_loop().time, None
+        now = asyncio.get_running_loop().time
+        deadline = None
         while True:
             fetched, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
             if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
                 return fetched
-            deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
+            deadline = deadline or now() + self._connection.timeout_s
+            max_wait_ms = 0
             if now() > deadline:
                 text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, text)

@@ -122,7 +122,8 @@ def encode_events(
             headers = [_type_header(type), _VERSION + _octets(digits), *extra]
             start = b"\0\0"  # the attributes, and a timestamp delta of 0
             if isinstance(event, DatedEvent):
-                start, headers[2:] = b"\0" + zigzag(event.time_ms - now_ms), [_ID + _octets(event.id.encode())]
+                start = b"\0" + zigzag(event.time_ms - now_ms)
+                headers[2:] = [_ID + _octets(event.id.encode())]
             if metadata:
                 headers.append(_METADATA + _octets(metadata))
             if checks and number == count - 1:
@@ -143,7 +144,9 @@ def encode_append(
     if len(events) != 1 or events[0][2] or trace or not id:
         return encode_events([(stream, expected, events)], id, now_ms, trace)
     ((type, data, _),) = events
-    key, version, append_id = stream.encode(), b"%d" % (expected + 1), id.encode()
+    key = stream.encode()
+    version = b"%d" % (expected + 1)
+    append_id = id.encode()
     body = b"".join(
         (
             b"\0\0\0",
@@ -181,9 +184,11 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
         data = decompress(batch.codec, data, MAX_DECOMPRESSED)
     if not 0 <= batch.count * _RECORD_BYTES_MIN <= len(data):
         raise CorruptData(f"a batch of {len(data)} bytes cannot hold {batch.count} records")
-    base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
+    base_offset = batch.base_offset
+    base_timestamp = batch.base_timestamp
     stamp = batch.max_timestamp if batch.is_append_time else None
-    position, count = 0, batch.count
+    position = 0
+    count = batch.count
     # The encoded headers of the previous record, split around its version. If the next record's headers differ only in
     # the version, they need not be parsed again.
     before = after = b""
@@ -195,7 +200,8 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
             if data[position]:
                 time, position = read_zigzag(data, position, _TIMESTAMP_BYTES)
             else:
-                time, position = 0, position + 1
+                time = 0
+                position = position + 1
             delta, position = read_zigzag(data, position)
             key, position = _take(data, position)
             if keys is not None and key not in keys and position <= stop <= len(data):
@@ -255,7 +261,10 @@ def _take(data: bytes, position: int) -> tuple[bytes, int]:
 def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes]:
     """Decode a record's headers into the event's (type, version, id, trace, metadata)."""
     count, position = read_zigzag(data, position)
-    type, version, id, metadata = "", 0, "", b""
+    type = ""
+    version = 0
+    id = ""
+    metadata = b""
     trace = state = baggage = ""
     for _ in range(count):
         name, position = _take(data, position)

@@ -33,7 +33,8 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.002, 0.2
+_FIRST_PAUSE_S = 0.002
+_LONGEST_PAUSE_S = 0.2
 
 R = TypeVar("R")
 
@@ -157,7 +158,9 @@ class TransactionalProducer:
         self._unanswered = 0
 
     def _forget_transaction(self) -> None:
-        self._partitions, self._added, self._must_abort = set(), set(), False
+        self._partitions = set()
+        self._added = set()
+        self._must_abort = False
 
     async def _produce(self, topic: AsyncTopic, partition: int, batch: bytes) -> int:
         """Make one attempt to write a transactional batch to the partition's leader, and return its base offset."""
@@ -254,7 +257,8 @@ class TransactionalProducer:
 
     async def _with_retries(self, call: Callable[[], Awaitable[R]], timeout_s: float) -> R:
         loop = asyncio.get_running_loop()
-        deadline, pause_s = loop.time() + timeout_s, _FIRST_PAUSE_S
+        deadline = loop.time() + timeout_s
+        pause_s = _FIRST_PAUSE_S
         while True:
             try:
                 return await call()

@@ -203,7 +203,8 @@ class DeadLetterRetry(ExitStack):
         Return None if the record is not a dead letter of this group.
         """
         context = _context(letter)
-        place, source = f"{letter.topic()}-{letter.partition()}@{letter.offset()}", ""
+        place = f"{letter.topic()}-{letter.partition()}@{letter.offset()}"
+        source = ""
         try:
             if (prefix := self._prefix_of(letter.topic() or "", context)) is None:
                 self.skipped += 1
@@ -240,7 +241,9 @@ class DeadLetterRetry(ExitStack):
 
     def _stop(self, letter: Message, reason: str) -> MoldauError:
         """Return the error that stops the run at a dead letter. It explains how to skip that letter."""
-        topic, partition, offset = letter.topic(), letter.partition(), letter.offset() or 0
+        topic = letter.topic()
+        partition = letter.partition()
+        offset = letter.offset() or 0
         return MoldauError(
             f"the job of {topic}-{partition}@{offset} {reason}. The next run starts with this job; to skip it, run "
             f"`moldau group reset {self._progress_group} -t {topic}:{partition} --to {offset + 1}`"
@@ -253,7 +256,8 @@ class DeadLetterRetry(ExitStack):
         dead letters of its group `red.mailers` still say `mailers`, which may also be the name of another group. The
         source topic's id shows which group is meant.
         """
-        group, topic = context.get("group"), context.get("topic", "")
+        group = context.get("group")
+        topic = context.get("topic", "")
         if group == self._group:
             return self._prefix
         owner, separator, own_name = self._group.partition(NAME_SEPARATOR)

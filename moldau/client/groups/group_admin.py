@@ -65,7 +65,10 @@ from moldau.security.acl import AclOperation
 GroupOffsets = dict[PartitionKey, tuple[int, str]]  # each offset has its commit metadata
 _Results = Iterator[tuple[GroupDescription, int, str | None]]  # (description, error code, error message) per group
 
-CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
+CLASSIC = "classic"
+CONSUMER = "consumer"
+SHARE = "share"
+STREAMS = "streams"
 SHARE_GROUPS_DISABLED = (
     "share groups are disabled in this cluster: `moldau cluster upgrade --feature share.version=1` enables them"
 )
@@ -75,7 +78,8 @@ CONSUMER_PROTOCOL_TYPE = "consumer"
 # one request.
 _BY_NAME = 8
 _COMMIT_BY_NAME = 9
-COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
+COORDINATOR_TRIES = 20
+COORDINATOR_WAIT_S = 0.25
 _ASSIGNMENT_VERSION = 3  # later versions of an assignment only add fields, so they are decoded as this one
 _CLASSIC_MEMBER = 0  # in ConsumerGroupDescribe, the type of a member that uses the classic protocol
 

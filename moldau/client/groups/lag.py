@@ -187,9 +187,11 @@ class LagReader:
 
         When retention later deletes these offsets, they must not be reported as lost records.
         """
-        known, self._no_record_before = self._no_record_before, {}
+        known = self._no_record_before
+        self._no_record_before = {}
         for key, committed in behind:
-            scan, until = self._scans[key, max(committed, starts.get(key, 0))], known.get((key, committed), committed)
+            scan = self._scans[key, max(committed, starts.get(key, 0))]
+            until = known.get((key, committed), committed)
             self._no_record_before[key, committed] = _next_record(scan) if scan.start <= until else until
 
     def _found_times(
@@ -215,7 +217,8 @@ class LagReader:
         mirrored: Collection[str],
     ) -> PartitionLag:
         """Build a group's PartitionLag for one partition, from the counts and timestamps of the current poll."""
-        committed, start = group.committed.get(key), starts.get(key)
+        committed = group.committed.get(key)
+        start = starts.get(key)
         from_start = committed is None and group.name.startswith(SINK_GROUP_PREFIX)
         if from_start and ends.get(key) == 0:
             start = 0
@@ -266,7 +269,8 @@ def unread_records(
         scans = RecordCounter(waits=False).scan(brokers, topics, waiting, ends)
     if share_group is None:
         return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
-    lags, aborted = share_group.share_lag, gets_aborted(share_group)
+    lags = share_group.share_lag
+    aborted = gets_aborted(share_group)
     return counts | {
         key: unfinished_records(scan, range(committed[key], ends[key]), lags.get(key), aborted)
         for (key, _), scan in scans.items()

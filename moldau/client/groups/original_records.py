@@ -73,7 +73,8 @@ class OriginalRecords:
 
     def _fetch(self, key: PartitionKey, offset: int) -> FetchedPartition:
         """Fetch a partition's data at `offset`. Raise Unrecoverable if it is gone, and MoldauError on a timeout."""
-        reader, deadline_s = self._reader, time.monotonic() + self._timeout_s
+        reader = self._reader
+        deadline_s = time.monotonic() + self._timeout_s
         reason = ""
         reader.seek({key: offset})
         try:

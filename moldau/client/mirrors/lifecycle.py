@@ -107,7 +107,8 @@ def delete_conflicts(control: ClusterMirrorControl, topics: Collection[str]) -> 
     Unless the source confirms that it still has all these topics, delete nothing and raise MoldauError. Return each
     deleted topic's local configs, which the mirror will not restore.
     """
-    config, cluster = mirror_config(mirror_settings(control.brokers, control.name)), Admin(control.connection)
+    config = mirror_config(mirror_settings(control.brokers, control.name))
+    cluster = Admin(control.connection)
     if excluded := [topic for topic in topics if not selects(config, topic)]:
         raise MoldauError(f"nothing was deleted: the mirror's patterns no longer select {some_of(excluded)}")
     # `fresh_status` makes the brokers ask the source again. If a topic still has a conflict afterwards, the source must

@@ -86,10 +86,12 @@ def _lagging_brokers(status: MirrorStatus, state: str) -> list[str]:
 
 def _wait_for_quiet_source(control: MirrorControl, quiet_s: float) -> dict[tuple[str, int], int]:
     """Wait until the copy is complete at the same offsets twice in a row, and return these offsets."""
-    offsets, reason = _wait_until_complete(control), "checking that nobody writes to the source"
+    offsets = _wait_until_complete(control)
+    reason = "checking that nobody writes to the source"
     while True:
         control.wait(quiet_s, [reason])
-        earlier, offsets = offsets, _wait_until_complete(control)
+        earlier = offsets
+        offsets = _wait_until_complete(control)
         if offsets == earlier:
             return offsets
         topics = sorted({topic for (topic, _), _ in offsets.items() ^ earlier.items()})

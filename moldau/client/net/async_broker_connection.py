@@ -110,10 +110,12 @@ class AsyncBrokerConnection(asyncio.Protocol):
     def _set_timer(self, deadline: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, self._timer_deadline = self._loop.call_at(deadline, self._check_deadline), deadline
+        self._timer = self._loop.call_at(deadline, self._check_deadline)
+        self._timer_deadline = deadline
 
     def _flush(self) -> None:
-        unsent, self._unsent = self._unsent, []
+        unsent = self._unsent
+        self._unsent = []
         if unsent and self._transport is not None and not self.closed:
             self._transport.write(b"".join(unsent))
 
@@ -143,7 +145,8 @@ class AsyncBrokerConnection(asyncio.Protocol):
             self._timer = None
         if self._transport is not None:
             self._transport.abort()
-        failed, self._in_flight = self._in_flight, deque()
+        failed = self._in_flight
+        self._in_flight = deque()
         for _, _, future, _ in failed:
             if not future.done():
                 future.set_exception(Unreachable(why))

@@ -94,7 +94,8 @@ def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMes
     Unusable settings raise LoginFailed. The generator also raises it if the broker fails to authenticate itself.
     """
     mechanism = mechanism_of(settings)
-    user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
+    user = settings.get("sasl.username", "")
+    password = settings.get("sasl.password", "")
     if mechanism not in (*MECHANISMS, OAUTHBEARER):
         raise LoginFailed(f"this command does not support {mechanism}: use {', '.join(MECHANISMS)} or {OAUTHBEARER}")
     if mechanism == OAUTHBEARER:

@@ -48,7 +48,8 @@ class BrokerConnection:
         self._state = ClientProtocol(address, client_id)
         self.is_broken = False  # the connection ended, or a response was abandoned
         self._in_flight = 0
-        self._opened_s, self._reuse_s = time.monotonic(), _REUSE_S
+        self._opened_s = time.monotonic()
+        self._reuse_s = _REUSE_S
         try:
             self._socket = socket.create_connection(address, connect_s or timeout_s)
         except OSError as error:
@@ -73,7 +74,8 @@ class BrokerConnection:
         self._socket.close()
 
     def _start_tls(self, settings: Mapping[str, str], address: tuple[str, int]) -> None:
-        context, where = tls_context(settings), self._state.peer
+        context = tls_context(settings)
+        where = self._state.peer
         try:
             self._socket = context.wrap_socket(self._socket, server_hostname=address[0])
         except ssl.SSLCertVerificationError as error:

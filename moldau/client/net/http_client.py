@@ -44,13 +44,15 @@ def parse_base_url(url: str, what: str) -> BaseUrl:
     """
     try:
         parts = urlsplit(url if "//" in url else f"http://{url}")
-        host, is_https = parts.hostname or "", parts.scheme == "https"
+        host = parts.hostname or ""
+        is_https = parts.scheme == "https"
         port = parts.port or (443 if is_https else 80)
     except ValueError as error:
         raise ConfigError(f"{what} is not a URL: {error}") from None
     if parts.scheme not in ("http", "https") or not host or parts.query or parts.fragment:
         raise ConfigError(f"{what} is not http://HOST:PORT or https://HOST:PORT")
-    name, path = f"[{host}]" if ":" in host else host, parts.path.rstrip("/")
+    name = f"[{host}]" if ":" in host else host
+    path = parts.path.rstrip("/")
     login = basic_authorization(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
     return BaseUrl(f"{parts.scheme}://{name}:{port}{path}", host, port, is_https, path, login)
 

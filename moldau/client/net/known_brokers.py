@@ -45,7 +45,8 @@ class KnownBrokers:
 
     def learn(self, bootstrap: str, cluster_id: str | None, addresses: Iterable[tuple[str, int]]) -> None:
         """Store the brokers of a Metadata response. A missing broker is kept for a while, as it may be restarting."""
-        now_s, known = self._clock(), self._clusters.get(bootstrap)
+        now_s = self._clock()
+        known = self._clusters.get(bootstrap)
         earlier = known.servers if known is not None and known.id == cluster_id else {}
         servers: dict[str, float | None] = {
             f"[{host}]:{port}" if ":" in host else f"{host}:{port}": None for host, port in addresses

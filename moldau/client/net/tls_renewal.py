@@ -128,7 +128,8 @@ class RenewedClient(Generic[T]):
             self._retry_s = self._clock() + CHECK_INTERVAL_S
             return
         self._retired.append((self._clock() + _RETIRED_S, self._client))
-        self._watch, self._client = watch, client
+        self._watch = watch
+        self._client = client
 
 
 class TlsErrorLog:

@@ -456,7 +456,8 @@ class _GraphBuilder:
         # Consider only the assigned topics, because a group keeps its offsets for topics that it no longer reads.
         if assigned := group and {topic for topic, _ in group.owners_of(unread)}:
             unread = {key: count for key, count in unread.items() if key[0] in assigned}
-        progress, in_flight = node.progress, self._sample.in_flight.get(node.group or "")
+        progress = node.progress
+        in_flight = self._sample.in_flight.get(node.group or "")
         if in_flight and any((delayed := in_flight.delayed).values()):
             progress = replace(progress, set_aside="some of its records wait for a retry")
             unread = {key: count for key, count in unread.items() if not count or count.records > delayed.get(key, 0)}
@@ -500,7 +501,8 @@ class _GraphBuilder:
 
     def _unread(self, node: PipelineNode, key: PartitionKey, offset: int) -> RecordCount | None:
         """Return how many records a node has left to process in a partition, or None if that is unknown."""
-        unread, group = self._sample.extents.unread(key, offset), self._sample.groups.get(node.group or "")
+        unread = self._sample.extents.unread(key, offset)
+        group = self._sample.groups.get(node.group or "")
         if unread is None or group is None or group.kind != SHARE:
             return unread
         extents = self._sample.extents

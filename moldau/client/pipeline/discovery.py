@@ -10,7 +10,8 @@ from moldau.client.groups.group_admin import SHARE, STREAMS
 from moldau.client.model import CONNECT_WORKER, GroupDescription, TopicDescription
 from moldau.client.views.store import VIEWS_SUFFIX
 
-KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
+KAFKA_STREAMS = "Kafka Streams"
+MOLDAU_STREAMS = "Moldau Streams"
 
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _MANIFEST = "-manifest"

@@ -97,7 +97,8 @@ class HealthTracker:
             health = self._judge(node, history, now_ms)
         if history.health is not None and history.health.state is health.state:
             health = replace(health, since_ms=history.health.since_ms)
-        history.health, history.seen_ms = health, now_ms
+        history.health = health
+        history.seen_ms = now_ms
         return health
 
     def _advance(self, before: dict[str, _Wait], inputs: list[WaitingInput], now_ms: int) -> dict[str, _Wait]:
@@ -105,7 +106,8 @@ class HealthTracker:
 
         An input's clock restarts when its `offset` or `work` changes.
         """
-        waits, busy_readers = {}, set()
+        waits = {}
+        busy_readers = set()
         for waiting in inputs:
             wait = before.get(waiting.name) or _Wait(waiting, now_ms, waiting.end, now_ms)
             if (waiting.offset, waiting.work) != (wait.waiting.offset, wait.waiting.work):

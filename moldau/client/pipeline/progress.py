@@ -32,7 +32,8 @@ def waiting_partitions(
         # consumers do not commit past such a marker.
         if count is not None and count.records <= (0 if count.is_exact else 1):
             continue
-        name, offset = f"{key[0]}-{key[1]}", offsets.get(key, 0)
+        name = f"{key[0]}-{key[1]}"
+        offset = offsets.get(key, 0)
         description = f"{name} is unavailable" if count is None else f"it does not get past offset {offset} of {name}"
         scan = extents.scan(key, offset)
         if count is not None and not scan.records and scan.stable is not None and scan.stable <= scan.reached:

@@ -41,7 +41,8 @@ IN_FLIGHT = 5  # the most requests in flight per broker that an idempotent produ
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _RETRY_TIMEOUT_S = 60.0
 _TOPIC_CREATION_S = 10.0  # how long to wait for a topic to be created automatically
-_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
+_FIRST_WAIT_S = 0.0005
+_LONGEST_WAIT_S = 0.05
 _METADATA_MAX_AGE_S = 300.0  # after this time, look for added partitions
 _IDLE_S = 60.0  # reconnect after this idle time, because brokers close idle connections
 _Headers = tuple[tuple[str, bytes], ...]
@@ -101,7 +102,8 @@ class BulkProducer:
 
     def append(self, topic: str, key: bytes, values: Sequence[bytes], headers: _Headers = ()) -> None:
         """Append one record per value, in order. All records have the same key and headers."""
-        place, writer = self._partition_of(topic, key), self._writer(key, headers)
+        place = self._partition_of(topic, key)
+        writer = self._writer(key, headers)
         at = 0
         while at < len(values):
             batch = self._batch(place)
@@ -116,7 +118,8 @@ class BulkProducer:
     def append_records(self, topic: str, records: Sequence[OutgoingRecord]) -> None:
         """Append records to one topic, in order. They are partitioned as the Java producer does it."""
         for partition, group in self._partitioned(topic, records).items():
-            place, left = (topic, partition), iter(group)
+            place = (topic, partition)
+            left = iter(group)
             while length_hint(left):
                 batch = self._batch(place)
                 if batch.fill(left) > RECORD_BYTES:
@@ -342,7 +345,8 @@ def _too_large(topic: str) -> KafkaError:
 
 def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:
     """Call `ask` until its error code is not in `retriable`, or time runs out. Raise KafkaError on failure."""
-    deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
+    deadline = time.monotonic() + longest_s
+    wait_s = _FIRST_WAIT_S
     while True:
         try:
             raise_for_error(ask())

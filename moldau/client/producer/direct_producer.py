@@ -40,7 +40,8 @@ from moldau.core.protocol.partitioner import cached_partition_of
 Batches = Mapping[PartitionKey, Sequence[OutgoingBatch]]
 _Queues = deque[tuple[PartitionKey, Sequence[OutgoingBatch]]]  # each partition's batches that are not encoded yet
 
-_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.002, 0.2
+_FIRST_WAIT_S = 0.002
+_LONGEST_WAIT_S = 0.2
 _METADATA_MAX_AGE_S = 300.0  # after this time, look for added partitions
 _ROUND_BYTES = 16 << 20  # A round of requests gets no further batch at this size.
 _ENDING_STATES = ("PrepareCommit", "PrepareAbort")
@@ -98,7 +99,8 @@ class DirectProducer:
     def open(self, topics: Iterable[str]) -> None:
         """Look up the current producer id and epoch, and connect to the leaders of these topics."""
         state = self._describe()
-        self._steps.producer_id, self._steps.epoch = state.producer_id, state.producer_epoch
+        self._steps.producer_id = state.producer_id
+        self._steps.epoch = state.producer_epoch
         self._refresh(topics)
         for topic in self._leaders.partitions:
             for leader in self._leaders.all(topic):
@@ -293,7 +295,8 @@ class DirectProducer:
 
     def _with_retries(self, attempt: Callable[[], None]) -> None:
         """Call `attempt` until it succeeds, fails permanently, or the connection's timeout has passed."""
-        deadline_s, wait_s = time.monotonic() + self._connection.timeout_s, _FIRST_WAIT_S
+        deadline_s = time.monotonic() + self._connection.timeout_s
+        wait_s = _FIRST_WAIT_S
         while True:
             try:
                 return attempt()

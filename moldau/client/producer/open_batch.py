@@ -16,7 +16,8 @@ BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
 RECORD_BYTES = 32
 
 _CACHED_VARINTS_MAX = 1 << 14
-_NULL, _ZERO = b"\1", b"\0"
+_NULL = b"\1"
+_ZERO = b"\0"
 _PLAIN_START = b"\0\0"  # the start of a record with no attributes and a timestamp delta of 0
 _COMPRESSED_FROM_BYTES = 512  # a smaller batch would hardly shrink
 # The broker decompresses each batch of a compacted topic. For a smaller batch, that costs more than writing it.
@@ -153,14 +154,21 @@ class OpenBatch:
 
     def fill(self, records: Iterator[OutgoingRecord]) -> int:
         """Encode and add records until the batch is full or the iterator ends. Return the largest record's size."""
-        varints, join, parts, room = _VARINTS, b"".join, self.parts, BATCH_BYTES - self.size
-        before, largest, timed = len(parts), 0, 0
+        varints = _VARINTS
+        join = b"".join
+        parts = self.parts
+        room = BATCH_BYTES - self.size
+        before = len(parts)
+        largest = 0
+        timed = 0
         headers: Sequence[tuple[str, bytes | None]] = ()  # the previous record's headers, which often repeat
         written_headers = _ZERO
         # The offset deltas are the first argument of `zip`. When they run out, `zip` stops without taking another
         # record from the iterator.
         for delta, record in zip(map(OFFSET_DELTAS.__getitem__, range(self.count, RECORDS_MAX)), records, strict=False):
-            key, value, start = record.key, record.value, _PLAIN_START
+            key = record.key
+            value = record.value
+            start = _PLAIN_START
             if timestamp := record.timestamp:  # as in librdkafka, a timestamp of 0 means the current time
                 start = _ZERO + varints[timestamp - self.timestamp]
                 self.max_timestamp = max(self.max_timestamp, timestamp)

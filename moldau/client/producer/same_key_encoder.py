@@ -19,7 +19,8 @@ OFFSET_DELTAS = [zigzag(place) for place in range(RECORDS_MAX)]
 # The offset deltas at which the varint grows by a byte.
 _VARINT_BOUNDS = (0, 1 << 6, 1 << 13, RECORDS_MAX)
 _CACHED_LENGTHS_MAX = 1 << 12  # the most value lengths for which encoded bytes are cached
-_BEFORE_PLACE, _NO_HEADERS = b"\0\0", b"\0"
+_BEFORE_PLACE = b"\0\0"
+_NO_HEADERS = b"\0"
 
 
 class _Pieces(dict[int, bytes]):

@@ -30,7 +30,10 @@ Step = tuple[Any, type[R], int | None]
 ACKS_ALL = -1
 # Request versions that behave the same under every transaction.version: partitions are added explicitly, and EndTxn
 # leaves the epoch alone.
-_PRODUCE_TV1, _END_TXN_TV1, _ADD_PARTITIONS, _INIT_PRODUCER_ID = 9, 3, 3, 4
+_PRODUCE_TV1 = 9
+_END_TXN_TV1 = 3
+_ADD_PARTITIONS = 3
+_INIT_PRODUCER_ID = 4
 _ADD_OFFSETS = 3
 _SEQUENCE_MASK = 0x7FFF_FFFF
 
@@ -69,7 +72,9 @@ class TransactionSteps:
 
     def start_epoch(self, response: InitProducerIdResponse | EndTxnResponse) -> None:
         """Use the producer id and epoch of a response. Sequence numbers start again at 0."""
-        self.producer_id, self.epoch, self._sequences = response.producer_id, response.producer_epoch, {}
+        self.producer_id = response.producer_id
+        self.epoch = response.producer_epoch
+        self._sequences = {}
 
     def sequence(self, partition: PartitionKey) -> int:
         """Return the sequence number of the partition's next record."""

@@ -25,7 +25,8 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.reassignment.reassignments import PartitionReassignment
 from moldau.core.base.errors import ErrorCode
 
-LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
+LEADERS = "leader.replication.throttled.replicas"
+FOLLOWERS = "follower.replication.throttled.replicas"
 RATES = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
 WILDCARD = "*"
 

@@ -66,7 +66,8 @@ def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files
 
 def _stored_state(context: ClusterContext) -> ConfigState:
     """Read the config topic. Return an empty state if the topic is missing or access is denied."""
-    connection, topic = context.connection, context.settings.config_topic
+    connection = context.connection
+    topic = context.settings.config_topic
     try:
         may_read = not missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)])
         if not (may_read and Admin(connection).has_topic(topic)):

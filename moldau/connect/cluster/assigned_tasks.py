@@ -107,7 +107,8 @@ class AssignedTasks:
 
     def _wanted(self, state: ConfigState, task_id: TaskId) -> StoredConnector | None:
         """Return the task's connector if this worker should run the task, otherwise None."""
-        membership, stored = self._context.membership, state.connectors.get(task_id.connector)
+        membership = self._context.membership
+        stored = state.connectors.get(task_id.connector)
         if self.stops_all or not membership.is_member or state.assignment.get(task_id) != membership.name:
             return None
         if stored is None or not stored.may_run(task_id.number) or (stored.name, stored.commit_offset) in self._sources:
@@ -120,7 +121,8 @@ class AssignedTasks:
         If the task's previous worker is still alive, it gets time to commit its offsets. If that worker is dead, the
         new task fences the old task when it starts.
         """
-        status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
+        status = self._context.statuses.state.latest(task_key(task_id))
+        membership = self._context.membership
         return status is None or not status.is_held(membership.members - {membership.name})
 
     def _update_one(self, task_id: TaskId, assigned: _AssignedTask, stored: StoredConnector | None) -> None:

@@ -31,9 +31,13 @@ from moldau.core.base.decoding import prepared
 logger = logging.getLogger("moldau.connect")
 
 ASSIGNMENT_KEY = "moldau-assignment"
-_SHARE, _ONE_TASK, _PASSWORDS = "moldau.share", "moldau.task", "moldau.passwords"
+_SHARE = "moldau.share"
+_ONE_TASK = "moldau.task"
+_PASSWORDS = "moldau.passwords"
 _TARGETS = {"STARTED": TaskState.RUNNING, "PAUSED": TaskState.PAUSED, "STOPPED": TaskState.STOPPED}
-_EVERY_TASK, _FAILED_TASKS, _NO_TASK = "every", "failed", "none"
+_EVERY_TASK = "every"
+_FAILED_TASKS = "failed"
+_NO_TASK = "none"
 
 TopicRecord = tuple[str, bytes | None]
 

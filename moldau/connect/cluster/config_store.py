@@ -162,7 +162,8 @@ class ConfigStore:
 
     def _commit(self, producer: BulkProducer, records: Sequence[TopicRecord]) -> None:
         """Write and commit the records, then wait until this worker has read them back."""
-        topic, is_committed = self._log.name, False
+        topic = self._log.name
+        is_committed = False
         try:
             for key, value in records:
                 if value is None:
@@ -196,4 +197,5 @@ def _finish(changes: Sequence[_Change], error: BaseException | None) -> None:
     """Mark the pending writes to the config topic as done. `error` is None if they succeeded."""
     for change in changes:
         if not change.is_done:
-            change.error, change.is_done = error, True
+            change.error = error
+            change.is_done = True

@@ -45,7 +45,8 @@ class ClusterContext:
 
         Raise ConfigError, KafkaException or Unreachable on failure.
         """
-        settings, cluster = self.settings, Admin(self.connection)
+        settings = self.settings
+        cluster = Admin(self.connection)
         operations = "read,write,create,describe-configs"
         require_permissions(
             self.connection,
@@ -66,7 +67,8 @@ class ClusterContext:
 
     def _ensure_status_topic(self) -> None:
         """Create the status topic if it is missing. The workers then write their statuses again."""
-        settings, cluster = self.settings, Admin(self.connection)
+        settings = self.settings
+        cluster = Admin(self.connection)
         ensure_topic(
             cluster, "status.storage.topic", settings.status_topic, settings.status_partitions, settings.status_replicas
         )

@@ -100,7 +100,8 @@ class ClusterHerder:
 
     def change(self, given: Mapping[str, str]) -> bool:
         """Update or create a connector, and return whether it is new. May raise BadSettings or ConnectorExists."""
-        name, is_new = self._validated_name(given), False
+        name = self._validated_name(given)
+        is_new = False
 
         def decide(now: ConfigState) -> list[TopicRecord]:
             nonlocal is_new

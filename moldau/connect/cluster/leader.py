@@ -70,7 +70,8 @@ class Leader:
         if is_closing or not self._membership.leads:
             self._jobs.clear()
             return
-        state, settings = self._context.configs.state, self._context.settings
+        state = self._context.configs.state
+        settings = self._context.settings
         connectors = dict(state.connectors)
         names = connectors.keys() | {name for name, count in dict(state.fencing_counts).items() if count}
         self._jobs = {name: job for name, job in self._jobs.items() if name in names}
@@ -105,7 +106,8 @@ class Leader:
         """
         if not self._membership.leads:
             return
-        statuses, members = self._context.statuses.state, self._membership.members
+        statuses = self._context.statuses.state
+        members = self._membership.members
         connectors = self._context.configs.state.connectors
 
         def is_foreign(status: Status | None) -> bool:
@@ -139,7 +141,8 @@ class Leader:
                 job.trace = job.failure = ""
                 job.backoff.succeeded()
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
-                context, wait_s = self._context, job.backoff.failed()
+                context = self._context
+                wait_s = job.backoff.failed()
                 redactor = context.settings.redactor(stored.given if stored else {}, context.connection.settings)
                 redact = redactor.without_known if isinstance(error, BadSettings) else redactor
                 job.trace, job.failure = redact(trace_of(error)), type(error).__name__

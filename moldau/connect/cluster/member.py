@@ -52,7 +52,8 @@ class ClusterMember:
 
         Raise ConfigError, KafkaException or Unreachable on failure.
         """
-        context, membership = self._context, self._context.membership
+        context = self._context
+        membership = self._context.membership
         context.prepare()
         context.configs.start()
         context.statuses.start()
@@ -126,7 +127,8 @@ class ClusterMember:
 
     def _update(self, *, is_closing: bool) -> None:
         """Update this worker's tasks, leader duties and log levels, then publish its statuses."""
-        context, is_member = self._context, self._context.membership.is_member
+        context = self._context
+        is_member = self._context.membership.is_member
         if is_member != self._was_member and not is_closing:
             self._report(is_member=is_member)
         topics = list(self.tasks.new_topics())  # collect these before `update` drops the tasks that have ended

@@ -117,13 +117,15 @@ class Membership:
         with self._describing:
             if self._stops.is_set():
                 raise Unreachable("this worker is leaving its group")
-            asked_s, before = time.monotonic(), (self.members, self.is_member)
+            asked_s = time.monotonic()
+            before = (self.members, self.is_member)
             try:
                 self._check_topic_group()
                 members = self.members = self._ask(self.settings.group)
             except MoldauError as error:
                 self._brokers.close()
-                self._brokers, self._coordinators = BrokerPool(self.connection), {}
+                self._brokers = BrokerPool(self.connection)
+                self._coordinators = {}
                 self.problem = str(error)
                 raise
             self._member_until_s = asked_s + self._lease_s if self.name in members else -math.inf

@@ -23,7 +23,10 @@ from moldau.connect.cluster.config_state import TaskId, TopicRecord
 from moldau.connect.runtime.tasks import TaskState
 from moldau.core.base.decoding import prepared
 
-_CONNECTOR, _TASK, _TOPIC, _TOPIC_OF = "status-connector-", "status-task-", "status-topic-", ":connector-"
+_CONNECTOR = "status-connector-"
+_TASK = "status-task-"
+_TOPIC = "status-topic-"
+_TOPIC_OF = ":connector-"
 _WRITERS_MAX = 8  # the maximum number of workers whose last status is kept for one record key
 
 

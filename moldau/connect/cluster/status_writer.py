@@ -71,7 +71,8 @@ class StatusWriter:
             if self._has_changed(key, status) or (stored != status and key not in self._sent_s):
                 self._write(key, status)
         for key in self._written.keys() - {*owned, *ending}:
-            last, latest = self._written[key], state.latest(key)
+            last = self._written[key]
+            latest = state.latest(key)
             is_own = last.moldau.is_file or (latest is not None and latest.moldau.member == self._member)
             if last.state is not TaskState.UNASSIGNED and (is_own or key in self._sent_s):
                 released = StatusDetails(self._member, is_file=last.moldau.is_file)
@@ -92,7 +93,8 @@ class StatusWriter:
     def send_and_wait(self, records: Iterable[TopicRecord]) -> None:
         """Send records and wait for their delivery. Raise StorageUnavailable if any is not delivered."""
         results: list[KafkaError | None] = []
-        records, producer = list(records), self._producers.get()
+        records = list(records)
+        producer = self._producers.get()
         for key, value in records:
             producer.produce(self._topic, value, key, on_delivery=lambda error, _: results.append(error))
         deadline = time.monotonic() + self._timeout_s

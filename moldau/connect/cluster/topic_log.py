@@ -109,7 +109,8 @@ class TopicLog(Generic[S]):
                     return self._ends_reader.offsets(self._partitions, LATEST, with_open=with_open, refresh=False)
                 except MoldauError:
                     self._ends_reader.close()
-                    self._ends_reader, self._partitions = BulkReader(self.connection), []
+                    self._ends_reader = BulkReader(self.connection)
+                    self._partitions = []
                     # Retry only after an existing connection failed: the partition may have a new leader, or the broker
                     # may have closed the idle connection.
                     if not was_connected:
@@ -170,6 +171,7 @@ class TopicLog(Generic[S]):
         """Make the state and positions visible to other threads, and notify them of any change."""
         if state is not self.state or positions != self._positions:
             with self._moved:
-                self.state, self._positions = state, positions
+                self.state = state
+                self._positions = positions
                 self._moved.notify_all()
             self.on_change()

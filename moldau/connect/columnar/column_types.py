@@ -51,7 +51,8 @@ class ColumnType(NamedTuple):
     columns: int = 1
 
 
-NULL, JSON = ColumnType("null"), ColumnType("json")
+NULL = ColumnType("null")
+JSON = ColumnType("json")
 # The type for numbers that fit neither int64 nor double. They are stored as plain strings rather than as JSON, because
 # DuckDB cannot combine a JSON column with a text column.
 DIGITS = ColumnType("digits")

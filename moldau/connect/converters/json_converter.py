@@ -186,7 +186,8 @@ class JsonConverter(Converter):
         if content is None:
             return None, self._decode_plain
         schema = schema_from_json(content)
-        read, fill = payload_reader(schema), default_filler(schema, optionals=self.replaces_nulls)
+        read = payload_reader(schema)
+        fill = default_filler(schema, optionals=self.replaces_nulls)
         return schema, read if fill is None else lambda payload: fill(read(payload))
 
 

@@ -102,27 +102,33 @@ class _FormatConverter(Converter):
 
 
 class BooleanConverter(_FormatConverter):
-    format, schema = FORMATS["boolean"], Schema("boolean", optional=True)
+    format = FORMATS["boolean"]
+    schema = Schema("boolean", optional=True)
 
 
 class ShortConverter(_FormatConverter):
-    format, schema = FORMATS["short"], Schema("int16", optional=True)
+    format = FORMATS["short"]
+    schema = Schema("int16", optional=True)
 
 
 class IntegerConverter(_FormatConverter):
-    format, schema = FORMATS["int"], Schema("int32", optional=True)
+    format = FORMATS["int"]
+    schema = Schema("int32", optional=True)
 
 
 class LongConverter(_FormatConverter):
-    format, schema = FORMATS["long"], Schema("int64", optional=True)
+    format = FORMATS["long"]
+    schema = Schema("int64", optional=True)
 
 
 class DoubleConverter(_FormatConverter):
-    format, schema = FORMATS["double"], Schema("double", optional=True)
+    format = FORMATS["double"]
+    schema = Schema("double", optional=True)
 
 
 class FloatConverter(_FormatConverter):
-    format, schema = FORMATS["float"], Schema("float", optional=True)
+    format = FORMATS["float"]
+    schema = Schema("float", optional=True)
 
     def decode(self, content: bytes | None) -> Converted:
         value, schema = super().decode(content)

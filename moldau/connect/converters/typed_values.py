@@ -35,7 +35,8 @@ def typed_reader(schema: Schema, *, logical_text: bool = False) -> Reader:
         schema: The schema that the value was written with.
         logical_text: Whether decimals, dates and times are plain text, instead of having JsonConverter's forms.
     """
-    convert, ready = _conversion(schema, logical_text), _ready_classes(schema)
+    convert = _conversion(schema, logical_text)
+    ready = _ready_classes(schema)
     return lambda value: value if type(value) in ready else convert(value)
 
 

@@ -64,7 +64,8 @@ def _packed(schema: Schema) -> Any:
     """Return a schema in the header's JSON form, using the short form for Debezium's envelope."""
     packed = _packed_type(schema)
     if (name := schema.name or "").endswith(".Envelope") and {"after", "source"} <= schema.fields.keys():
-        row, source = _packed_fields(schema.fields["after"]), _packed_type(schema.fields["source"])
+        row = _packed_fields(schema.fields["after"])
+        source = _packed_type(schema.fields["source"])
         short = {"envelope": name.removesuffix(".Envelope"), "source": source, "row": row}
         if _packed_type(_unpacked(short)) == packed:  # false if a transform has changed the envelope
             return short

@@ -16,7 +16,8 @@ from moldau.connect.files.positions import LineBlock
 _READ_BYTES = 1 << 20
 # Verifying a large file each time that it grows would take quadratic time. After a file above _SMALL_BYTES is verified,
 # there is therefore a pause. It lasts about twenty times as long as the verification.
-_SMALL_BYTES, _PAUSE_NS_PER_BYTE = 1 << 20, 20
+_SMALL_BYTES = 1 << 20
+_PAUSE_NS_PER_BYTE = 20
 
 
 class Checksum(NamedTuple):
@@ -38,7 +39,8 @@ class ContentChecksums:
 
     def add(self, block: LineBlock, files: LogFiles, handle: int) -> None:
         """Extend the checksum to the end of a block that was just read."""
-        checksum, end = self.by_generation.get(block.generation, Checksum(0, 0)), block.start + len(block.data)
+        checksum = self.by_generation.get(block.generation, Checksum(0, 0))
+        end = block.start + len(block.data)
         if checksum.length < end:
             # First add any bytes that were skipped before the block.
             crc = crc_up_to(files, handle, checksum, block.start)
@@ -51,7 +53,8 @@ class ContentChecksums:
         `generation` identifies the version of the file that was read. Return True without comparing if the file is
         unchanged, is too short, or is large and was verified a moment ago.
         """
-        checksum, verified = self.by_generation.get(generation), self._verified.get(generation)
+        checksum = self.by_generation.get(generation)
+        verified = self._verified.get(generation)
         if checksum is None or stat == verified or stat.size < checksum.length:
             return True
         if verified is not None and _has_just_grown(stat, verified):

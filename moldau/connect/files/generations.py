@@ -105,7 +105,8 @@ class FileGenerations:
 
         With `surely`, only the certain case counts.
         """
-        times, position = self.modified_ms, self.positions[generation]
+        times = self.modified_ms
+        position = self.positions[generation]
         if path != position.key or generation not in times or file_id != inode_of(generation):
             return False
         later = [name for name in self.by_key[path] if times.get(name, 0) > times[generation]]

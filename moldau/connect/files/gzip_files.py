@@ -60,7 +60,8 @@ def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
     """
     if path.endswith(GZIP):
         with suppress(OSError), open_file(files, path) as handle:
-            second, birth_us = int.from_bytes(files.pread(handle, 4, 4), "little"), birth_time_us(path) or 0
+            second = int.from_bytes(files.pread(handle, 4, 4), "little")
+            birth_us = birth_time_us(path) or 0
             return max(stat.modified_ns, birth_us * 1000 if birth_us // 10**6 == second else second * 10**9)
     return stat.modified_ns
 
@@ -71,7 +72,10 @@ class GzipFiles:
     def __init__(self, files: LogFiles) -> None:
         self._files = files
         self._contents: dict[int, _GzipReader] = {}
-        self.list, self.stat, self._fstat, self._pread = files.list, files.stat, files.fstat, files.pread
+        self.list = files.list
+        self.stat = files.stat
+        self._fstat = files.fstat
+        self._pread = files.pread
 
     def open(self, path: str) -> int:
         handle = self._files.open(path)

@@ -121,7 +121,8 @@ class MultilineAssembler(Assembler):
             else:  # The blocks are not adjacent: the newline between them was written late, and was skipped.
                 complete.append(held)
         new = block._replace(data=block.data[known:], start=block.start + known)
-        lines, first = new.texts(), 0 if known else 1
+        lines = new.texts()
+        first = 0 if known else 1
         last = next((number for number in range(len(lines) - 1, first - 1, -1) if self.begins(lines[number])), None)
         size = 0 if last is None else known + len(new.cut(last)[0].data)
         done = block._replace(data=block.data[:size])

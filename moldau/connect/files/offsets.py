@@ -73,7 +73,8 @@ class StoredOffsets:
         self.skipping_since_ms = int(started["seen"] or 0) if started.get("skipping") else None
         implied: dict[str, FilePosition] = {}
         for partition, at in positions:
-            generation, key = partition.get("generation"), partition.get("filename")
+            generation = partition.get("generation")
+            key = partition.get("filename")
             if isinstance(generation, str) and isinstance(key, str):
                 start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
                 self.known[generation] = FilePosition(key, start, end, check, seen_ms)

@@ -84,7 +84,8 @@ class LineBlock(NamedTuple):
     def _decoded_lines(self) -> list[Line]:
         """Return each line as (text, start, end), with the text converted to UTF-8."""
         lines: list[Line] = []
-        start, feed = 0, self.feed
+        start = 0
+        feed = self.feed
         for text in self.texts():
             end = _end_of_line(self.data, feed, start)
             lines.append((text.encode(errors="backslashreplace"), self.start + start, self.start + end))

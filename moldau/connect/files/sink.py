@@ -52,7 +52,8 @@ class FileSink(SinkConnector):
             raise BadSettings({"file": f"cannot write {self.path}: {error.strerror}"}) from None
 
     def put(self, records: Sequence[SinkRecord]) -> None:
-        lines, bad = [], {}
+        lines = []
+        bad = {}
         for index, record in enumerate(records):
             try:
                 lines.append(self._line(record.value, record.value_schema) + b"\n")

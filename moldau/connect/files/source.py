@@ -146,10 +146,12 @@ class FileSource(FileSettings, SourceConnector):
 
     def start(self, positions: Positions) -> None:
         """Resume from the stored positions."""
-        paths, now_ms = self._paths(), _now_ms()
+        paths = self._paths()
+        now_ms = _now_ms()
         stored = offsets.StoredOffsets(positions, paths, now_ms)
         self._batches = deque(offsets.batch_at([], name, at) for name, at in stored.unstored.items())
-        self._has_run, self._searched_ms = stored.ran_ms is not None, stored.ran_ms or now_ms
+        self._has_run = stored.ran_ms is not None
+        self._searched_ms = stored.ran_ms or now_ms
         self._skips_all = self.read_from == "end" and not len(positions)
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
@@ -158,7 +160,8 @@ class FileSource(FileSettings, SourceConnector):
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
         self._checksums = ContentChecksums(stored.checksums)
-        self._births, self._modified_ms = stored.births, stored.modified_ms
+        self._births = stored.births
+        self._modified_ms = stored.modified_ms
         self._prepare_records(stored)
         self._watched = WatchedFiles(0 if self.once else self.most_watches)
         excludes = list(map(_exclude_pattern, rejoin_braces(self.excludes or ())))
@@ -193,7 +196,8 @@ class FileSource(FileSettings, SourceConnector):
         if not self._batches and self._follower is not None:
             self._searched_ms = self._follower.searched_ms or self._searched_ms
         generation = str(batch.partition.get("generation"))
-        birth_us, modified_ms = self._births.get(generation), self._modified_ms.get(generation)
+        birth_us = self._births.get(generation)
+        modified_ms = self._modified_ms.get(generation)
         batch = offsets.with_fields(batch, born=birth_us, modified=modified_ms, searched=self._searched_ms)
         if self._headers is not None and batch.position is not None:
             if later := self._headers.later_at(generation, int(batch.position.get("position") or 0)):
@@ -367,7 +371,8 @@ class FileSource(FileSettings, SourceConnector):
 
         Scanning thousands of files is slow and always finds a line or two. A pause lets more lines accumulate.
         """
-        now, watched = time.monotonic(), self._watched
+        now = time.monotonic()
+        watched = self._watched
         is_full = follower.has_scanned_all or not watched.is_active
         if is_full:
             # Use the cheaper of the last two scans, so that one garbage collection does not cause a long pause.
@@ -407,7 +412,8 @@ class FileSource(FileSettings, SourceConnector):
             key = printable(path)
             most = self._most_value_bytes(key)
             if self.container_format is None:
-                texts, size = ["\n".join(record.lines) for record in records], max(record.size for record in records)
+                texts = ["\n".join(record.lines) for record in records]
+                size = max(record.size for record in records)
                 values = self._values.of_lines(key, texts, size, most, now_ms)
             else:
                 values = self._values.of_container(key, records, most, now_ms)

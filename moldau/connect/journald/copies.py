@@ -49,7 +49,8 @@ class LastEntries:
         """Return the remembered cursors that are from the same boot as `cursor`, and are not older than it."""
         if not (fields := _CURSOR.fullmatch(cursor)):
             return []
-        boot, monotonic_us = fields[2], int(fields[3], 16)
+        boot = fields[2]
+        monotonic_us = int(fields[3], 16)
         return [
             last for its_boot, its_us, last in self._entries.values() if its_boot == boot and its_us >= monotonic_us
         ]
@@ -107,7 +108,8 @@ class RuntimeMarks:
         """
         if not self.covers(name, cursor):
             return False
-        mark, fields = self._marks[name], cursor_fields(cursor)
+        mark = self._marks[name]
+        fields = cursor_fields(cursor)
         # This is the last duplicate. Further entries with the same time are new, so end the range of duplicates just
         # before this time.
         if (int(fields["m"], 16), fields["x"]) == (mark.monotonic_us, mark.hash):
@@ -117,7 +119,8 @@ class RuntimeMarks:
 
 def is_same_entry(cursor: str, other: str) -> bool:
     """Return whether two cursors belong to an entry and its copy."""
-    fields, other_fields = cursor_fields(cursor), cursor_fields(other)
+    fields = cursor_fields(cursor)
+    other_fields = cursor_fields(other)
     return all(fields.get(name) == other_fields.get(name) for name in "btx")
 
 
@@ -127,6 +130,7 @@ def is_flushed_copy(cursor: str, other: str) -> bool:
     Return False if the sequence numbers are equal or adjacent. Equal numbers belong to the very same entry. Adjacent
     numbers belong to an entry that journald repeated when it rotated the file.
     """
-    fields, other_fields = cursor_fields(cursor), cursor_fields(other)
+    fields = cursor_fields(cursor)
+    other_fields = cursor_fields(other)
     is_adjacent = fields["s"] == other_fields["s"] and abs(int(fields["i"], 16) - int(other_fields["i"], 16)) <= 1
     return not is_adjacent and is_same_entry(cursor, other)

@@ -100,7 +100,8 @@ def open_file(path: str) -> tuple[int, JournalFile]:
     except OSError:
         os.close(descriptor)
         raise
-    is_archived, (first_us, last_us) = state == _ARCHIVED, times_us
+    is_archived = state == _ARCHIVED
+    first_us, last_us = times_us
     file = JournalFile(path, file_id.hex(), sequence_id.hex(), first, last, first_us, is_archived, last_us, stat.st_ino)
     machine = _MACHINE_FOLDER.search(path)
     return descriptor, file._replace(machine=machine[1] if machine else "")

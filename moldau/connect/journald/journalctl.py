@@ -71,7 +71,8 @@ class Journalctl:
         Raise JournalError if journalctl has failed and no entries remain.
         """
         entries: list[bytes | Oversized] = []
-        deadline, size = time.monotonic() + wait_s, 0
+        deadline = time.monotonic() + wait_s
+        size = 0
         while not self.has_ended and not (entries and (len(entries) >= most or size >= self._most_bytes)):
             ready = self._selector.select(0 if entries else max(0.0, deadline - time.monotonic()))
             if not ready:
@@ -97,7 +98,8 @@ class Journalctl:
 
     def take_messages(self) -> str:
         """Return what journalctl has written to standard error since the last call."""
-        text, self._errors = self._errors.decode(errors="replace"), b""
+        text = self._errors.decode(errors="replace")
+        self._errors = b""
         return " ".join(text.split())
 
     def kill(self) -> None:
@@ -126,5 +128,6 @@ class Journalctl:
         if not others:
             return []
         entry = Oversized(self._cursor.decode()) if self._is_discarding else bytes(self._pending)
-        self._pending, self._is_discarding = bytearray(others.pop()), False
+        self._pending = bytearray(others.pop())
+        self._is_discarding = False
         return [entry, *others]

@@ -48,7 +48,8 @@ class FileOffset:
     time_us: int = 0
 
     def move_to_end(self, file: JournalFile) -> None:
-        self.sequence, self.time_us = file.last, file.last_us
+        self.sequence = file.last
+        self.time_us = file.last_us
 
 
 class JournalOffset:
@@ -91,7 +92,8 @@ class JournalOffset:
 
         Return the number of newly missing files that may have had unread entries.
         """
-        ids, lost = {file_id[:_ID_DIGITS] for file_id in present}, 0
+        ids = {file_id[:_ID_DIGITS] for file_id in present}
+        lost = 0
         for file_id, file in self._files.items():
             if file_id in ids:
                 file.missing_ms = None

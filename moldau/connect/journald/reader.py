@@ -107,7 +107,8 @@ class JournalReader:
 
         Raise JournalError if the journal cannot be searched.
         """
-        fields, exists = cursor_fields(cursor), False
+        fields = cursor_fields(cursor)
+        exists = False
         for file in files:
             if fields.get("s") == file.sequence_id and "i" in fields:
                 sequence = int(fields["i"], 16)
@@ -135,7 +136,9 @@ class JournalReader:
 
         Duplicates arise when journald copies its runtime journal to the persistent journal.
         """
-        offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
+        offset = self.offset.of(file)
+        cursor = entry.fields["__CURSOR"]
+        marks = self.offset.runtime
         is_copy = False
         for last in self.offset.last.not_before(cursor):
             # Ignore this cursor if it only points to the previous entry of the same file, which is no sign of a copy.
@@ -149,7 +152,9 @@ class JournalReader:
                     marks.note(file.sequence_id, last)
                 else:
                     self._unrelated.add(pair)
-        self.offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
+        self.offset.cursor = cursor
+        offset.sequence = entry.sequence
+        offset.time_us = time_us
         is_copy |= marks.take_copy(file.sequence_id, cursor)
         is_copy |= marks.take_copy(file.machine, cursor)  # Earlier releases used the machine id as the key.
         if not is_copy:
@@ -167,12 +172,15 @@ class JournalReader:
         - The entry at `last` has a copy that comes after `entry`, in `file` or a later file.
         - `entry` was already read from another file, whose sequence id equals the sequence id in `last`.
         """
-        cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
+        cursor = entry.fields["__CURSOR"]
+        fields = cursor_fields(last)
         for other in files:
             if other.sequence_id == file.sequence_id:
-                is_successor, after = other.first > entry.sequence, entry.sequence
+                is_successor = other.first > entry.sequence
+                after = entry.sequence
             else:  # the machine's journal may continue in a new sequence
-                is_successor, after = other.machine == file.machine != "" and other.sequence_id != fields["s"], 0
+                is_successor = other.machine == file.machine != "" and other.sequence_id != fields["s"]
+                after = 0
             may_have_last = other is file or (is_successor and other.first_us <= int(fields["t"], 16) <= other.last_us)
             if may_have_last and self._sequence_of_copy(last, other) > after:
                 return True
@@ -225,7 +233,9 @@ class JournalReader:
         with self._opened(file) as descriptor:
             later = self._look_up(descriptor, f"t={offset.time_us + 1:x}")
         sequence = file.last if later is None else int(cursor_fields(later["__CURSOR"])["i"], 16) - 1
-        offset.sequence, offset.time_us, offset.is_complete = min(sequence, offset.sequence), 0, False
+        offset.sequence = min(sequence, offset.sequence)
+        offset.time_us = 0
+        offset.is_complete = False
         self._tried.pop(file.id, None)
         self.report_loss(
             1, f"{file.path} went back to an earlier state, so reading resumes after the last record's time"

@@ -29,7 +29,8 @@ from moldau.connect.settings import BadSettings, Setting
 
 logger = logging.getLogger("moldau.connect")
 
-RUNTIME_FOLDER, PERSISTENT_FOLDER = "/run/log/journal", "/var/log/journal"
+RUNTIME_FOLDER = "/run/log/journal"
+PERSISTENT_FOLDER = "/var/log/journal"
 _PRIORITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _MATCH = re.compile(r"\+|(?!__|\d)[A-Z0-9_]{1,64}=[^\0]*", re.DOTALL)
 _LINE_RECORDS = 16  # an entry's JSON may be this many times as large as `record.max.bytes`
@@ -120,7 +121,8 @@ class JournaldSource(ParserSettings, SourceConnector):
 
     def start(self, positions: Positions) -> None:
         """Prepare to resume each file at its stored offset. Raise JournalError if the journal cannot be read."""
-        patterns, is_system = list(map(_absolute, self.files or ())), self.directory is None and not self.files
+        patterns = list(map(_absolute, self.files or ()))
+        is_system = self.directory is None and not self.files
         # Scan /run before /var. journald moves entries from /run to /var, so the opposite order could miss them.
         system = [RUNTIME_FOLDER, PERSISTENT_FOLDER]
         self._location = JournalLocation(patterns, system if self.directory is None else [_absolute(self.directory)])
@@ -151,7 +153,8 @@ class JournaldSource(ParserSettings, SourceConnector):
                 if time.monotonic() < self._scan_s:
                     return None
                 self._begin_round()
-            records, position = self._next_records(), self._offset.position()
+            records = self._next_records()
+            position = self._offset.position()
             if records or position != self._position:
                 self._position = position
                 return SourceBatch(records, self._partition, position)
@@ -231,7 +234,8 @@ class JournaldSource(ParserSettings, SourceConnector):
         """Return the records for the next batch. A batch may grow beyond its limit to complete a split line."""
         assert self._round is not None
         records: list[SourceRecord] = []
-        room, now_ms = self._line_bytes, time.time_ns() // 1_000_000
+        room = self._line_bytes
+        now_ms = time.time_ns() // 1_000_000
         parts = ContainerParts(self._line_bytes, self._report_incomplete_line)
         for entry in self._round:
             records += [self._record(fields, now_ms) for fields in parts.add(entry.fields)]

@@ -169,7 +169,9 @@ class Connection:
 
     async def _wait(self, *, writes: bool, timed: bool) -> bool:
         """Wait until the socket is ready. Return False if the listener is stopping and the sender is silent."""
-        loop, descriptor, began_s = asyncio.get_running_loop(), self._socket.fileno(), time.monotonic()
+        loop = asyncio.get_running_loop()
+        descriptor = self._socket.fileno()
+        began_s = time.monotonic()
         is_ending = self._end_s is not None
         wait_s = _QUIET_S if is_ending else self._patience_s if timed else None
         ready: asyncio.Future[bool] = loop.create_future()

@@ -10,9 +10,11 @@ from collections import defaultdict
 from contextlib import suppress
 
 _LARGEST = 1 << 16
-_ROUND_DATAGRAMS, _ROUND_BYTES = 2000, 256 << 10
+_ROUND_DATAGRAMS = 2000
+_ROUND_BYTES = 256 << 10
 # Linux's socket statistics. The last of the nine numbers counts dropped datagrams.
-_SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")
+_SO_MEMINFO = 55
+_MEMINFO = struct.Struct("9I")
 
 # `socket.recvfrom` releases the GIL. While the task is busy, getting it back takes 5 ms, which allows only 200
 # datagrams a second. A call through PyDLL keeps the GIL, which is harmless for a non-blocking socket.
@@ -39,7 +41,9 @@ class DatagramReader:
     def read(self) -> dict[str, list[bytes]]:
         """Return a limited batch of the waiting datagrams, grouped by the sender's address."""
         by_host: defaultdict[bytes, list[bytes]] = defaultdict(list)
-        data, address, room = memoryview(self._data), memoryview(self._address)[self._host], _ROUND_BYTES
+        data = memoryview(self._data)
+        address = memoryview(self._address)[self._host]
+        room = _ROUND_BYTES
         arguments = self.socket.fileno(), self._data, _LARGEST, 0, self._address, ctypes.byref(self._address_size)
         for _ in range(_ROUND_DATAGRAMS):
             if room <= 0 or (size := _recvfrom(*arguments)) < 0:

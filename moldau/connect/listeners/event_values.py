@@ -54,11 +54,13 @@ class EventValues:
         self._parser = settings.value_parser(counts)
         self._has_parser = settings.parser is not None
         times = settings.timestamp_parser(counts)
-        self._common, self._repeated_hours = CommonFields(times), times.repeated_hours
+        self._common = CommonFields(times)
+        self._repeated_hours = times.repeated_hours
         # Parses times that are sent separately from the event's fields.
         self.read_time = settings.timestamp_parser(counts).read
         self._budget = ValueBudget(most)
-        self._rejected, self._reason = 0, ""
+        self._rejected = 0
+        self._reason = ""
 
     def of_line(self, line: str, own: Mapping[str, Any], received_ms: int) -> bytes | None:
         """Parse a line of text into a JSON record value. Return None if it is too large."""
@@ -116,7 +118,9 @@ class EventValues:
 
         Raise TooLarge if the values together exceed the byte limit `most`, or if every event was rejected.
         """
-        accepted, room, self._rejected = [], most, 0
+        accepted = []
+        room = most
+        self._rejected = 0
         for item in filter(None, items):
             room -= len(item) + ITEM_BYTES
             if room < 0:
@@ -142,7 +146,8 @@ class EventValues:
 
     def reject(self, own: Mapping[str, Any], error: TooLarge) -> None:
         """Count and log an event that is too large to be stored."""
-        self._rejected, self._reason = self._rejected + 1, f"an event is rejected: {error}"
+        self._rejected = self._rejected + 1
+        self._reason = f"an event is rejected: {error}"
         self._counters.report("rejected_events", f"an event of {own['sender']} is rejected: {error}")
 
     def _object(self, line: str, time_ms: int | None) -> ParsedLine | None:

@@ -80,7 +80,8 @@ class FluentEvents:
         if type(record) is not dict:
             self._values.note_irregular(own, "a record is not a map, so it is used as the message")
             record = {"message": record if type(record) is str else msgspec.json.encode(record).decode()}
-        seconds, nanoseconds = moment, 0
+        seconds = moment
+        nanoseconds = 0
         if type(moment) is Extension and moment.code == 0 and len(moment.data) == _EVENT_TIME.size:
             seconds, nanoseconds = _EVENT_TIME.unpack(moment.data)
         if seconds in _GROUP_STARTS and (metadata is not None or record.keys() <= {"resource", "scope"}):
@@ -101,7 +102,8 @@ class FluentEvents:
         time_ms = None if moment is None else self._values.read_time(str(moment))
         if moment is not None and (time_ms is None or time_ms >= _MILLISECONDS_MAX):
             self._values.note_irregular(own, "its time is not valid, and is kept in the field timestamp_")
-            time_ms, own = None, own | {"timestamp_": msgspec.json.encode(moment).decode().strip('"')}
+            time_ms = None
+            own = own | {"timestamp_": msgspec.json.encode(moment).decode().strip('"')}
         return FluentEvent(time_ms, own, record)
 
     def item(self, event: FluentEvent, received_ms: int) -> bytes | None:

@@ -191,7 +191,9 @@ async def _shake_hands(connection: Connection, stream: StreamSplitter, key: byte
     reader = Reader(ping, _PING_BYTES)
     if not reader.is_at_array or reader.array_size() != 6 or reader.raw() != b"PING":
         raise Malformed("shared.key is set, so the sender must begin with the handshake")
-    hostname, salt, proof = reader.raw(), reader.raw(), reader.raw()
+    hostname = reader.raw()
+    salt = reader.raw()
+    proof = reader.raw()
 
     def digest(name: bytes) -> str:
         return hashlib.sha512(salt + name + nonce.encode() + key).hexdigest()

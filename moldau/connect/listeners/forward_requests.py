@@ -72,7 +72,9 @@ class ForwardRequests:
         If there are several batches, the last one is never empty. The caller therefore needs to wait only for the last
         batch: once it is committed, all batches are committed.
         """
-        batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
+        batch = Batch()
+        taken = 0
+        most = self.queue_bytes // _BATCHES_PER_QUEUE
         try:
             while batch.chunk is None and max(taken, batch.size) < most and (data := stream.next_value()) is not None:
                 taken += len(data)
@@ -80,10 +82,12 @@ class ForwardRequests:
                 for owner, item in request.items(data):
                     if batch.size >= most:
                         yield batch
-                        batch, taken = Batch(), most
+                        batch = Batch()
+                        taken = most
                     batch.items[owner].append(item)
                     batch.size += len(item) + ITEM_BYTES
-                batch.chunk, batch.waiting = request.chunk, request.waiting
+                batch.chunk = request.chunk
+                batch.waiting = request.waiting
         except Malformed as error:
             batch.error = error
         batch.is_last = True
@@ -92,7 +96,8 @@ class ForwardRequests:
 
     def joined_items(self, lines: list[JoinedLine], why: str = _NOT_TOGETHER) -> Iterator[tuple[str, bytes]]:
         """Yield (sender, JSON record value) for each joined line. Report incomplete lines with the reason `why`."""
-        events, now_ms = FluentEvents(self.values), time.time_ns() // 1_000_000
+        events = FluentEvents(self.values)
+        now_ms = time.time_ns() // 1_000_000
         for line in lines:
             if not line.is_whole:
                 self.counters.report("incomplete_lines", f"a line of {line.sender} stays in pieces: {why}")

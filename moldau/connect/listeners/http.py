@@ -65,7 +65,8 @@ class _Events(BodyFormat):
 
     def _items(self, request: Request, body: bytes) -> Iterator[bytes | None]:
         """Split a body into events by its media type, and return their record values (None if rejected)."""
-        own, now_ms = self.own_fields(request.sender), time.time_ns() // 1_000_000
+        own = self.own_fields(request.sender)
+        now_ms = time.time_ns() // 1_000_000
         if request.media_type in _MESSAGE_PACK:
             events = FluentEvents(self.values)
             entries = events.of_entries(Reader(body, self.values.most_bytes), own)

@@ -104,7 +104,8 @@ class HttpProtocol:
 
     async def _exchange(self, server: Server, connection: Connection, parser: h11.Connection) -> bool:
         """Read one request, store its records and respond. Return whether the connection can be used again."""
-        request, status = Request("", "", connection.sender), 200
+        request = Request("", "", connection.sender)
+        status = 200
         headers: Sequence[tuple[str, str]] = ()
         head = None
         try:
@@ -167,7 +168,8 @@ class HttpProtocol:
         """Read a request's whole body. Raise TooLarge if it exceeds `request.max.bytes`."""
         if parser.they_are_waiting_for_100_continue:
             await connection.write(parser.send(h11.InformationalResponse(status_code=100, headers=[])))
-        body, chunks = bytearray(), 0
+        body = bytearray()
+        chunks = 0
         while isinstance(event := await _next_event(connection, parser), h11.Data):
             body += event.data
             if len(body) > self.request_bytes:

@@ -14,13 +14,15 @@ from moldau.connect.parsing.json_repair import JSON_STRING
 _STRUCTURE = re.compile(JSON_STRING + rb"|[\[\]{},]", re.DOTALL)
 _NAME = re.compile(rb"(%b)\s*:\s*" % JSON_STRING, re.DOTALL)
 _SPACE = re.compile(rb"\s*")
-_OPENING, _CLOSING = b"[{", b"]}"
+_OPENING = b"[{"
+_CLOSING = b"]}"
 _COMMA = ord(",")
 
 
 def values(text: bytes) -> Iterator[bytes]:
     """Yield each top-level object or array in the text. Raise Malformed if the text has anything else."""
-    depth, start = 0, 0
+    depth = 0
+    start = 0
     for token in _STRUCTURE.finditer(text):
         first = text[token.start()]
         if not depth:
@@ -37,7 +39,8 @@ def values(text: bytes) -> Iterator[bytes]:
 
 def elements(container: bytes) -> Iterator[bytes]:
     """Yield the comma-separated parts of a JSON array or object. Its brackets must be balanced."""
-    depth, start = 0, 1
+    depth = 0
+    start = 1
     for token in _STRUCTURE.finditer(container):
         first = container[token.start()]
         depth += (first in _OPENING) - (first in _CLOSING)

@@ -73,7 +73,9 @@ def event_too_large(most: int) -> TooLarge:
 
 def gunzip(data: bytes | memoryview, most: int) -> bytearray:
     """Decompress gzip or zlib data. Raise Malformed if it is invalid, or TooLarge above the byte limit `most`."""
-    output, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False
+    output = bytearray()
+    member = zlib.decompressobj(_GZIP)
+    is_inside = False
     try:
         for at in range(0, len(data), _SLICE):
             rest = data[at : at + _SLICE]
@@ -81,7 +83,8 @@ def gunzip(data: bytes | memoryview, most: int) -> bytearray:
                 output += member.decompress(rest, most + 1 - len(output))
                 if len(output) > most:
                     raise TooLarge(f"the data decompresses to more than request.max.bytes={most}")
-                rest, is_inside = member.unused_data, not member.eof
+                rest = member.unused_data
+                is_inside = not member.eof
                 if member.eof:
                     member = zlib.decompressobj(_GZIP)
     except zlib.error as error:

@@ -81,10 +81,12 @@ class StreamSplitter:
         if at + missing > self._most:
             raise too_large(self._most)
         if missing or at > len(data):
-            self._at, self._missing = at, missing
+            self._at = at
+            self._missing = missing
             return None
         if 2 * at > len(data):  # Split the buffer so that only the smaller part is copied.
-            value, self.buffer = data, data[at:]
+            value = data
+            self.buffer = data[at:]
             del value[at:]
         else:
             value = data[:at]
@@ -105,7 +107,8 @@ def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int
                 break
             (size,) = number.unpack_from(data, at + 1)
             at += number.size
-        at, missing = at + 1, missing - 1
+        at = at + 1
+        missing = missing - 1
         if kind in (_BYTES, _EXTENSION):
             at += size + (kind == _EXTENSION)
         elif kind in (_ARRAY, _MAP):
@@ -156,7 +159,8 @@ class Reader:
         kind, size = self._head()
         if kind != _BYTES:
             raise Malformed("a value has the wrong type: the Forward protocol expects a string")
-        start, self._at = self._at, self._at + size
+        start = self._at
+        self._at = self._at + size
         if self._at > self._end:
             raise _incomplete()
         return Reader(self._data, self._most, start, self._at)
@@ -168,7 +172,8 @@ class Reader:
     def short_bytes(self) -> bytes:
         """Return the first bytes of the next string or binary value, without consuming it."""
         start = self._at
-        content, self._at = self.within_bytes().rest(), start
+        content = self.within_bytes().rest()
+        self._at = start
         return bytes(content[:_SHORT_BYTES])
 
     def rest(self) -> memoryview:
@@ -248,7 +253,8 @@ class Reader:
         name is taken, so both 1 and "1" are kept.
         """
         fields: dict[str, Any] = {}
-        others, value_at = [], self._value
+        others = []
+        value_at = self._value
         for _ in range(size):
             start = self._at
             key = value_at(depth)
@@ -286,7 +292,8 @@ class Reader:
 
     def _take(self, size: int) -> bytes | bytearray:
         """Consume and return `size` bytes. Raise Malformed if they pass the end of the data or the size limit."""
-        start, self._at = self._at, self._at + size
+        start = self._at
+        self._at = self._at + size
         if self._at > self._stop:
             raise _incomplete() if self._at > self._end else event_too_large(self._most)
         return self._data[start : self._at]

@@ -48,7 +48,8 @@ from moldau.connect.settings import BadSettings, Setting
 from moldau.core.base.extras import install_command
 
 _PATH = "/v1/logs"
-_PROTOBUF, _JSON = "application/x-protobuf", "application/json"
+_PROTOBUF = "application/x-protobuf"
+_JSON = "application/json"
 _LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 _NUMBER_NAMES = [f"SEVERITY_NUMBER_{level}{step}" for level in _LEVELS for step in ("", "2", "3", "4")]
 _NUMBERS: dict[Any, int] = {
@@ -68,7 +69,8 @@ class _OtlpLogs(BodyFormat):
 
     def items_of(self, request: Request, body: bytes) -> Items:
         """Decode the log records of an OTLP export request, from JSON or Protobuf."""
-        is_json, budget = request.media_type == _JSON, ValueBudget(self.request_bytes, "request.max.bytes")
+        is_json = request.media_type == _JSON
+        budget = ValueBudget(self.request_bytes, "request.max.bytes")
         export = otlp_json.request_of(body, budget) if is_json else from_protobuf(ExportRequest, body, budget)
         events = _Events(self.values, self.own_fields(request.sender), is_json=is_json)
         return self.values.collect(events.items(export), self.records_bytes)
@@ -179,7 +181,8 @@ class _Events:
         nanoseconds = record.time_unix_nano or record.observed_time_unix_nano or 0
         if not 0 <= nanoseconds < 1 << 64:
             self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
-            stated["timestamp_"], nanoseconds = str(nanoseconds), 0
+            stated["timestamp_"] = str(nanoseconds)
+            nanoseconds = 0
         # Senders use a binary body for a line whose encoding they do not know.
         raw = record.body.bytes_value if record.body else None
         if raw is None:

@@ -17,7 +17,10 @@ import msgspec
 from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget
 from moldau.core.protocol.primitives import uvarint
 
-_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
+_VARINT = 0
+_FIXED64 = 1
+_BYTES = 2
+_FIXED32 = 5
 _MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # OTLP needs three nested messages for each level of a nested map.
 
 
@@ -187,7 +190,9 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
     fields = _FIELDS[type(message)]
     while at < end:
         tag, at = (data[at], at + 1) if data[at] < 0x80 else _varint(data, at)
-        wire_type, number, start = tag & 7, 0, at
+        wire_type = tag & 7
+        number = 0
+        start = at
         if wire_type in (_VARINT, _BYTES):
             number, start = (data[at], at + 1) if data[at] < 0x80 else _varint(data, at)
             at = start + number if wire_type == _BYTES else start

@@ -72,7 +72,8 @@ def marks_of(record: dict[str, Any]) -> PartMarks | None:
 
     Return None for other records, and if the `partial_*` fields are invalid.
     """
-    line_id, ordinal = record.get("partial_id"), str(record.get("partial_ordinal"))
+    line_id = record.get("partial_id")
+    ordinal = str(record.get("partial_ordinal"))
     if type(line_id) is not str or type(record.get("log")) is not str:
         return None
     if not (ordinal.isdecimal() and len(ordinal) < 10 and int(ordinal)):
@@ -97,7 +98,8 @@ class PartialLines:
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
         """Add a part of a line. Return the line if it is now complete, and any lines evicted to make room."""
-        key, released = (sender, *marks.line), list[JoinedLine]()
+        key = (sender, *marks.line)
+        released = list[JoinedLine]()
         digest = hash((key, marks.ordinal, text, envelope))
         if digest in self._taken:  # Ignore a part that was resent after a lost acknowledgement.
             return released

@@ -26,7 +26,8 @@ from moldau.connect.records import Position
 ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
 # These limit the size of a record batch. Each call of `take` returns the items of one batch.
-_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10
+_TAKE_ITEMS = 2000
+_TAKE_BYTES = 256 << 10
 # Limits the delay of acknowledgements. While a sender waits for a commit, the task takes more items for at most this
 # long.
 _ACK_DELAY_S = 0.05
@@ -185,7 +186,9 @@ class ReceiveQueue:
         with self._changed:
             self._taken.update(self._waiting)
             self._waiting, self._taken = self._taken, OrderedDict()
-            self._cursor, self._taken_bytes, self._awaited_s = self._committed, 0, None
+            self._cursor = self._committed
+            self._taken_bytes = 0
+            self._awaited_s = None
 
     def end(self) -> None:
         """Record that no more items will be added, and wake the waiting task."""

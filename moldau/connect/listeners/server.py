@@ -98,7 +98,10 @@ class Server(TaskResource):
         # are queued.
         self.decoding = asyncio.Lock()
         self.is_draining = False
-        self._name, self._options, self._counts, self._gauges = name, options, counts, gauges
+        self._name = name
+        self._options = options
+        self._counts = counts
+        self._gauges = gauges
         self._handlers = handlers
         self._streams = [(endpoint, bound) for endpoint, bound in sockets if not endpoint.is_udp]
         self._readers = [

@@ -211,10 +211,12 @@ class ListenerSource(ParserSettings, SourceConnector):
 
     def _fitting(self, taken: Taken, most: int) -> list[dict[str, Any]]:
         """Return the record values of items from the queue. Split each value that exceeds the byte limit `most`."""
-        values, short = self._values(taken), most // _WORST_GROWTH
+        values = self._values(taken)
+        short = most // _WORST_GROWTH
         if max(map(len, taken.items)) <= short:
             return values
-        fitting, is_split = [], False
+        fitting = []
+        is_split = False
         for item, value in zip(taken.items, values, strict=True):
             if len(item) <= short or self._size_of(value) <= most:
                 fitting.append(value)

@@ -37,7 +37,8 @@ class SyslogFramer:
         at = self._skip(lines)
         while at < len(data):
             if (length := _LENGTH.match(data, at)) is not None:
-                start, size = length.end(), int(length[1])
+                start = length.end()
+                size = int(length[1])
                 if start + min(size, self._most) > len(data):
                     break
                 messages.append(data[start : start + min(size, self._most)].rstrip(_TRAILERS))
@@ -53,7 +54,8 @@ class SyslogFramer:
             # Allow one extra byte for the CR of a CR LF.
             if len(data) - at > self._most + 1 and not _PARTIAL_LENGTH.fullmatch(data, at):
                 messages += self._lines(data[at:])
-                at, self._skips_line = len(data), True
+                at = len(data)
+                self._skips_line = True
             break
         self._skipped_bytes += max(0, at - len(data))
         self._rest = data[at:]
@@ -61,7 +63,8 @@ class SyslogFramer:
 
     def finish(self) -> list[bytes]:
         """Return the unterminated or incomplete last message of a stream that has ended, if there is one."""
-        rest, self._rest = self._rest, b""
+        rest = self._rest
+        self._rest = b""
         if (length := _LENGTH.match(rest)) is not None:
             self.truncated += 1
             return [rest[length.end() :]]

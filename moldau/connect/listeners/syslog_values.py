@@ -100,7 +100,8 @@ class SyslogValues:
             moments = list(map(add, moments, zones))
         repeated = self._times.repeated_hours
         # Detect times in the hour that repeats when daylight saving time ends. They need the slow path.
-        repeated.line, repeated.count = None, 0
+        repeated.line = None
+        repeated.count = 0
         times: dict[str, Any] = {moment: self._times.read(moment) for moment in set(moments)}
         if repeated.count or None in times.values() or not _SEVERITIES.keys() >= set(priorities):
             return None

@@ -148,7 +148,8 @@ class _Translation:
         """Translate the next token if it opens or closes a group. Return False for any other token."""
         is_extended = self._groups[-1].is_extended
         if flags := self._take(_FLAGS):
-            on, off = set(flags[1]) - set(flags[2] or ""), set(flags[2] or "")
+            on = set(flags[1]) - set(flags[2] or "")
+            off = set(flags[2] or "")
             opening = f"(?{_python_flags(on)}-{_python_flags(off)}".removesuffix("-") + ":"
             self._groups.append(_Group(opening, "x" in on or (is_extended and "x" not in off), flags[3] == ")"))
         elif opened := self._take(_OPENING):
@@ -207,7 +208,8 @@ class _Translation:
                 ranges += sets.complement(inner) if is_inner_negated else inner
                 self.has_nested_classes = True
             elif self._take_text("&&"):
-                earlier, ranges = sets.intersection(earlier, sets.union(ranges)), []
+                earlier = sets.intersection(earlier, sets.union(ranges))
+                ranges = []
                 self.has_nested_classes = True
             else:
                 ranges += self._range()

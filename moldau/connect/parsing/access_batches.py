@@ -33,7 +33,9 @@ _FIELDS = ("client", "user", "method", "path", "protocol", "status", "size", "re
 _TAKEN = frozenset((*_COMMON, *_FIELDS))
 _STATUSES = {str(status): status for status in range(100, 600)}
 _SEVERITIES = {status: severity_of_status(status) for status in _STATUSES}
-_NULL, _ZERO, _ABSENT = {"-": None}, {"-": "0"}, {None: msgspec.UNSET}
+_NULL = {"-": None}
+_ZERO = {"-": "0"}
+_ABSENT = {None: msgspec.UNSET}
 _ORDINARY_NAME = re.compile(r"[\w.@-]+")
 
 
@@ -99,7 +101,8 @@ def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
     if "\x1b" in whole or ("\\" in whole and '\\"' in whole):
         whole = "\n".join(["" if "\x1b" in line or '\\"' in line else line for line in whole.split("\n")])
     # `split` is used because `findall` builds a tuple for each line. An empty string precedes each match's groups.
-    groups, width = _LINE.split(whole), _LINE.groups + 1
+    groups = _LINE.split(whole)
+    width = _LINE.groups + 1
     if len(groups) // width != len(texts):
         groups = [group for line in whole.split("\n")[:-1] for group in _LINE.split(f"{line}\n")[:width]]
     return [groups[index::width] for index in range(1, width)]

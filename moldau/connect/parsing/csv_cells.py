@@ -20,7 +20,9 @@ class CsvDialect:
         self.quote = quote
         self._is_padded = is_padded
         self._filler = f"{delimiter} \t\r\n"
-        end, mark, pad = re.escape(delimiter), re.escape(quote or '"'), " *+" if is_padded else ""
+        end = re.escape(delimiter)
+        mark = re.escape(quote or '"')
+        pad = " *+" if is_padded else ""
         quoted = rf"{mark}((?:[^{mark}]++|{mark}{mark})*)"
         self._cell = re.compile(rf"{pad}(?:{quoted}{mark}{pad}|(?!{mark})([^{end}]*+))({end}|\Z)")
         self._open_cell = re.compile(pad + quoted)
@@ -43,7 +45,8 @@ class CsvDialect:
         Return None if a quoted cell is still open after the last line. Several lines are joined into one row only if
         the result is valid and has at most `cells_max` cells. A stray quote therefore affects only its own line.
         """
-        quote, count = self.quote, 1
+        quote = self.quote
+        count = 1
         if not quote or lines[first].count(quote) % 2 == 0:
             return first + 1
         for index in range(first, len(lines)):
@@ -59,7 +62,9 @@ class CsvDialect:
 
     def _leading_cells(self, row: str) -> tuple[list[str], str | None]:
         """Return the valid cells at the start of a row, and the remaining text, or None if nothing remains."""
-        cells, at, quote = [], 0, self.quote
+        cells = []
+        at = 0
+        quote = self.quote
         while cell := self._cell.match(row, at):
             if cell[1] is not None:
                 cells.append(cell[1].replace(quote * 2, quote))

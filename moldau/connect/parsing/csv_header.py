@@ -56,7 +56,8 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
     first = next((index for index, line in enumerate(lines) if line.strip()), len(lines))
     delimiters = delimiter + _OTHER_DELIMITERS if delimiter == DEFAULT_DELIMITER else delimiter
     if first < len(lines) and (named := _SEPARATOR_LINE.fullmatch(lines[first])) and named[1] != quote:
-        first, delimiters = first + 1, named[1] if delimiter == DEFAULT_DELIMITER else delimiter
+        first = first + 1
+        delimiters = named[1] if delimiter == DEFAULT_DELIMITER else delimiter
     if directive := _directive_header(lines, first, delimiters, quote):
         return directive
     choices = []
@@ -159,7 +160,9 @@ def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> b
     The first line is then the header and not a title. The row at `index` is then a value that happens to contain the
     delimiter.
     """
-    first, row, later = rows[0], rows[index], _rows_after(rows, index)
+    first = rows[0]
+    row = rows[index]
+    later = _rows_after(rows, index)
     if len(first.cells) > 1 or first.text.startswith("#") or any(title.is_before_blank for title in rows[:index]):
         return False
     is_word = " " not in first.text

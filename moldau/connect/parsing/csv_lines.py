@@ -63,7 +63,8 @@ class CsvTable:
         """Return a row's values by column name, or None if the row does not fit the columns or their types."""
         if self.header.has_directives and row.startswith("#"):
             return None
-        cells, names = self.dialect.cells(row), self._names
+        cells = self.dialect.cells(row)
+        names = self._names
         if cells is None or (len(cells) != len(names) and (len(cells) != self.width or cells[-1])):
             return None
         fields = dict(zip(names, cells, strict=False))

@@ -73,7 +73,8 @@ class Expansion:
 
             If the pattern captures two different values for one field, the second is stored as `NAME_`.
             """
-            texts, fields = match.groups(), dict[str, Any]()
+            texts = match.groups()
+            fields = dict[str, Any]()
             for index, name, kind in captures:
                 if fields.get(name) is None:  # alternatives may name the same field
                     fields[name] = texts[index] if kind == "string" else typed(texts[index], kind)

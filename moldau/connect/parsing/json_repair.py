@@ -15,7 +15,8 @@ _ESCAPE = re.compile(
     rb"|[\\\x00-\x1f]"
 )
 _NUMBER = re.compile(rb"[-+]?(?:[0-9][0-9.eE+-]*|nan|inf|infinity)", re.IGNORECASE)
-_OPENING, _CLOSING = b"[{", b"]}"
+_OPENING = b"[{"
+_CLOSING = b"]}"
 _CHECK_SYNTAX = msgspec.json.Decoder(msgspec.Raw).decode
 
 

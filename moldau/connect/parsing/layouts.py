@@ -137,7 +137,8 @@ class LayoutParser:
         for layout in _PREFIXES:
             if match := layout.match(line):
                 fields = match.groupdict()
-                timestamp, level = self._pop_time(fields), fields.pop("level", "")
+                timestamp = self._pop_time(fields)
+                level = fields.pop("level", "")
                 severity = _BY_LETTER.get(level) or severity_of_level(level)
                 return ParsedLine(timestamp, severity, line[match.end() :], _present(fields))
         return None
@@ -147,10 +148,14 @@ class LayoutParser:
         pop = fields.pop
         if text := pop("time", None) or pop("epoch", None):
             return self._times.read(text)
-        year, month, day, second = pop("year", None), pop("month", None), pop("day", None), pop("second", None)
+        year = pop("year", None)
+        month = pop("month", None)
+        day = pop("day", None)
+        second = pop("second", None)
         clock = pop("clock", None) or f"{pop('hour', '')}:{pop('minute', ''):0>2}"
         fraction = pop("fraction", None) or pop("milliseconds", "").zfill(3)
-        zone, half = pop("zone", None), pop("half", None)
+        zone = pop("zone", None)
+        half = pop("half", None)
         if month is None:
             return None
         number = int(month) if month.isdigit() else MONTHS.get(month, 0)

@@ -148,9 +148,13 @@ def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
     first, *rest = _VARIABLE.split(text)
     if not rest:
         raise ValueError("the format has no variable such as $status; give the format itself, not its name")
-    names, parts, joined = [], [re.escape(first)], ""
+    names = []
+    parts = [re.escape(first)]
+    joined = ""
     for at in range(0, len(rest), 3):
-        name, after, is_last = joined + (rest[at] or rest[at + 1]), rest[at + 2], at + 3 == len(rest)
+        name = joined + (rest[at] or rest[at + 1])
+        after = rest[at + 2]
+        is_last = at + 3 == len(rest)
         shape = _SHAPES.get(name) if not re.match(r"[.-]", after) else None
         if after.startswith(" "):
             shape = shape or _SHAPES_BEFORE_SPACE.get(name)

@@ -69,5 +69,6 @@ def value_of(
     if not is_severity_final:
         value["severity"] = raised_by_failure(value["severity"], message, value, joined if stated else None)
     if timestamp is None and time_ms is None:
-        value["timestamp"], value["timestamp_missing"] = read_ms, True
+        value["timestamp"] = read_ms
+        value["timestamp_missing"] = True
     return value

@@ -82,7 +82,8 @@ def _is_surely_syslog(parsed: ParsedLine, line: str) -> bool:
     """
     if "facility" in parsed.fields:  # The line begins with a syslog priority, such as <13>.
         return True
-    host, app = parsed.fields["host"], parsed.fields["app"]
+    host = parsed.fields["host"]
+    app = parsed.fields["app"]
     if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):
         return False
     return host is not None or parsed.fields["pid"] is not None or not line[0].isdigit()

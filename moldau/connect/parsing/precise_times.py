@@ -12,7 +12,8 @@ from datetime import UTC
 
 from moldau.connect.parsing.timestamps import TimestampParser
 
-_ZONE_STEP_MS, _ZONE_MAX_MS = 15 * 60_000, 14 * 3_600_000
+_ZONE_STEP_MS = 15 * 60_000
+_ZONE_MAX_MS = 14 * 3_600_000
 # These capture the fraction of a second, from an epoch number in any unit or from a time of day.
 _EPOCH_FRACTION = re.compile(r"[0-9]{10}([0-9]{4,9})")
 _CLOCK_FRACTION = re.compile(r":[0-9]{2}[.,]([0-9]{4,9})")
@@ -39,7 +40,9 @@ class PreciseTimes:
         fraction = _CLOCK_FRACTION.search(text) or _EPOCH_FRACTION.match(text.replace(".", "").replace(",", ""))
         if fraction is None:
             return None
-        millis, finer_digits, parsed_ms = int(fraction[1][:3]), fraction[1][3:], self._times.read(text)
+        millis = int(fraction[1][:3])
+        finer_digits = fraction[1][3:]
+        parsed_ms = self._times.read(text)
         if timestamp_ms is None:
             return None if parsed_ms is None else (parsed_ms, finer_digits)
         if parsed_ms is None:  # the text has a custom format

@@ -195,7 +195,8 @@ class ParserSettings:
 
     def _parser_expressions(self) -> list[Expression]:
         """Compile the configured regular expressions or grok patterns. Raise BadSettings if one is invalid."""
-        limit_ms, syntax = self.parser_timeout_ms, self.parser_syntax
+        limit_ms = self.parser_timeout_ms
+        syntax = self.parser_syntax
         if self.parser == "regex":
             sources = [("parser.regex", self.parser_regex or "")]
             sources += [("parser.regex.alternatives", line) for line in _lines(self.parser_alternatives)]

@@ -18,7 +18,12 @@ from __future__ import annotations
 
 import re
 
-CRITICAL, ERROR, WARNING, INFO, DEBUG, PLAIN = "critical", "error", "warning", "info", "debug", "plain"
+CRITICAL = "critical"
+ERROR = "error"
+WARNING = "warning"
+INFO = "info"
+DEBUG = "debug"
+PLAIN = "plain"
 SEVERITIES = (CRITICAL, ERROR, WARNING, INFO, DEBUG, PLAIN)
 
 # A level is looked for only in this many bytes at the start of a line.
@@ -190,13 +195,15 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
         # A word before a colon also counts as message text, so that "user wrote: ERROR" has no level.
         text = token.rstrip(b":,") if in_a_row and not guess else token
         is_word = text.isalpha() and not text.isupper() and text not in _CALENDAR
-        words, in_a_row = words + is_word, in_a_row + 1 if is_word else 0
+        words = words + is_word
+        in_a_row = in_a_row + 1 if is_word else 0
     return None
 
 
 def _is_in_sentence(tokens: list[bytes], number: int, head: bytes, *, after_word: bool) -> bool:
     """Return whether the level word at `tokens[number]` is part of a sentence, as in "Error handling is on"."""
-    token, following = tokens[number], b"".join(tokens[number + 1 : number + 2])
+    token = tokens[number]
+    following = b"".join(tokens[number + 1 : number + 2])
     if not token.isalpha():
         return False
     if token.isupper():

@@ -60,14 +60,17 @@ class SyslogParser:
             name: None if value == "-" else value
             for name, value in (("host", host), ("app", app), ("pid", pid), ("msgid", message_id))
         }
-        element, repeated, empty_elements = "", dict[str, list[str]](), dict[str, None]()
+        element = ""
+        repeated = dict[str, list[str]]()
+        empty_elements = dict[str, None]()
         for started, name, value in _PARAMETER.findall(data):
             if started:
                 element = started
                 empty_elements[element] = None
             elif name:
                 empty_elements.pop(element, None)
-                field, unescaped = f"{element}.{name}", _ESCAPED.sub(r"\1", value)
+                field = f"{element}.{name}"
+                unescaped = _ESCAPED.sub(r"\1", value)
                 if field in fields:
                     repeated.setdefault(f"{field}_all", [fields[field]]).append(unescaped)
                 fields[field] = unescaped

@@ -107,14 +107,17 @@ def _read(pattern: re.Pattern[str], times: TimestampParser, text: str) -> int | 
     if match is None:
         return None
     part = match.groupdict().get
-    year, month, day = part("year"), part("month", ""), part("day", "")
+    year = part("year")
+    month = part("month", "")
+    day = part("day", "")
     if day_of_year := part("day_of_year"):
         try:
             first = date(int(year or 0) + (2000 if len(year or "") == 2 else 0), 1, 1)
             moment = first + timedelta(int(day_of_year) - 1)
         except (ValueError, OverflowError):
             return None
-        month, day = str(moment.month if moment.year == first.year else 0), str(moment.day)
+        month = str(moment.month if moment.year == first.year else 0)
+        day = str(moment.day)
     number = int(month) if month.isdigit() else MONTHS.get(month[:3].title(), 0)
     clock = f"{part('hour', '0')}:{part('minute', '0'):0>2}"
     return times.of_parts(year, number, day, clock, part("second"), part("fraction"), part("zone"), None, part("half"))

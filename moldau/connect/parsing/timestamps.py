@@ -183,7 +183,8 @@ class TimestampParser:
         moment = datetime(*date, int(clock[:-3]), int(clock[-2:]), tzinfo=self._zone)
         if zone is not None:
             moment = _in_zone(moment, zone)
-        first_ms, second_ms = int(moment.timestamp()) * 1000, int(moment.replace(fold=1).timestamp()) * 1000
+        first_ms = int(moment.timestamp()) * 1000
+        second_ms = int(moment.replace(fold=1).timestamp()) * 1000
         if second_ms <= first_ms or zone in NAMED_ZONES:
             return first_ms
         minute = RepeatedMinute(first_ms)
@@ -232,7 +233,8 @@ def since_1970(text: str, unit_ns: int | None = None) -> int | None:
     whole, fraction, exponent = number.groups("")
     if exponent:
         shift = int(exponent)
-        whole, fraction = whole + fraction[:shift].ljust(shift, "0"), fraction[shift:]
+        whole = whole + fraction[:shift].ljust(shift, "0")
+        fraction = fraction[shift:]
     if unit_ns is None and len(whole) == 18:
         for start in _TICKS_AT_1970:
             if (milliseconds := (int(whole) - start) // 10_000) in _TICK_YEARS_MS:

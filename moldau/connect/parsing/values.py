@@ -75,7 +75,8 @@ class ValueParser:
         first, line_feed, more = text.partition("\n")
         joined = more
         if line_feed and self._takes_record(first):
-            first, more = text, ""
+            first = text
+            more = ""
         try:
             parsed = self._parse(first)
             if more and parsed is not None:
@@ -174,7 +175,8 @@ class CsvValueParser(DataParser):
 
     def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
         """Return the texts without blank lines and repeated headers, which occur in concatenated files."""
-        texts, header = super().without_blanks(texts), self.table.header
+        texts = super().without_blanks(texts)
+        header = self.table.header
         forms = {header.text, f"\ufeff{header.text}"}
         # With a single column, keep all lines, because a value may equal the column's name.
         if len(header.cells) < 2 or forms.isdisjoint(texts):

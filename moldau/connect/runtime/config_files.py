@@ -40,7 +40,8 @@ def read(files: Mapping[str, bytes]) -> ConfigFiles:
             if CLASS not in settings:
                 if worker_file:
                     raise ConfigError(f"{name} has no {CLASS}; only the worker's file ({worker_file}) may omit it")
-                worker, worker_file = settings, name
+                worker = settings
+                worker_file = name
                 continue
             connector = settings.get("name", "")
             if not connector:

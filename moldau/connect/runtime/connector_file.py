@@ -114,7 +114,8 @@ class ConnectorFile:
             # The connector was never saved, so there is nothing to delete.
             if connector is None and name not in self.connectors:
                 del changes[name]
-            self._problem, self._unwritten = str(error), changes
+            self._problem = str(error)
+            self._unwritten = changes
             if name in changes:
                 logger.warning("%s: %s", name, self.warning(name))
         else:

@@ -50,7 +50,9 @@ class FailureStreak:
             self.backoff.succeeded()
         # A failure during startup needs no note, because the next successful start resolves it.
         self._note = "" if self._working_since_s is None else f"restarted after a failure: {why}"
-        self._record, self._is_permanent, self._working_since_s = record, is_permanent, None
+        self._record = record
+        self._is_permanent = is_permanent
+        self._working_since_s = None
 
     def committed(self, records: int, offsets: Offsets) -> bool:
         """Note a commit, and return whether the task has recovered from its last failure.
@@ -66,7 +68,8 @@ class FailureStreak:
             return False
         if record is not None or not self._is_permanent:
             self.backoff.succeeded()
-        self._note, self._record = "", None
+        self._note = ""
+        self._record = None
         return True
 
     def _is_stable(self) -> bool:

@@ -77,7 +77,8 @@ class HeldTopics:
         self._due_s = min(self._due_s, now_s + self._wait_s)
         if now_s >= self._due_s:
             self._forget(self._retried)  # the last retry found no records to write, so do not pause that topic again
-            self._retried, self._due_s = next(iter(self.failures), None), math.inf
+            self._retried = next(iter(self.failures), None)
+            self._due_s = math.inf
 
     def release(self, topic: str) -> None:
         """Treat a topic as healthy again, because its records were written.

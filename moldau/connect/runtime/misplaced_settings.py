@@ -15,7 +15,8 @@ from moldau.connect.connector import Connector
 from moldau.connect.runtime.plugins import BUILT_IN
 from moldau.connect.settings import declared
 
-_POSTGRESQL, _MYSQL = ("PostgresConnector",), ("MySqlConnector", "MariaDbConnector")
+_POSTGRESQL = ("PostgresConnector",)
+_MYSQL = ("MySqlConnector", "MariaDbConnector")
 _SOURCES = (*_POSTGRESQL, *_MYSQL, "JdbcSource")
 _SINKS = ("JdbcSink", "DebeziumJdbcSink")
 _JDBC = ("JdbcSource", *_SINKS)

@@ -26,7 +26,8 @@ class Outage:
     The task stays RUNNING, and its `trace` says why no records move.
     """
 
-    subject, brief_s = "the target", 1.0
+    subject = "the target"
+    brief_s = 1.0
 
     def __init__(self, task: WorkerTask, once_timeout_s: float) -> None:
         self.failures = 0
@@ -52,7 +53,8 @@ class Outage:
 
     def failed(self, error: TargetUnavailable) -> None:
         """Report a failed attempt and schedule a retry. Raise ConnectorTaskFailed if --once has waited too long."""
-        now_s, task = time.monotonic(), self._task
+        now_s = time.monotonic()
+        task = self._task
         if not self.is_on:
             self._since_s = self._failing_s = now_s
         self.failures += 1
@@ -82,7 +84,8 @@ class Outage:
 class RegistryOutage(Outage):
     """Tracks a period in which the converters wait for the schema registry."""
 
-    subject, brief_s = "the schema registry", 0.0
+    subject = "the schema registry"
+    brief_s = 0.0
 
     def __init__(self, task: WorkerTask, worker: WorkerSettings) -> None:
         super().__init__(task, worker.registry_wait_ms / 1000)

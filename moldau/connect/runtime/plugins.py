@@ -40,7 +40,9 @@ def _built_in(name: str, target: str, java_class: str = "", *more: str) -> Plugi
     return Plugin(name, f"moldau.connect.{target}", tuple(alias for alias in names if alias != name))
 
 
-_KAFKA, _CONFLUENT, _DEBEZIUM = "org.apache.kafka.connect", "io.confluent.connect", "io.debezium.connector"
+_KAFKA = "org.apache.kafka.connect"
+_CONFLUENT = "io.confluent.connect"
+_DEBEZIUM = "io.debezium.connector"
 BUILT_IN: tuple[Plugin, ...] = (
     _built_in("FileStreamSource", "files.source:FileSource", f"{_KAFKA}.file.FileStreamSourceConnector"),
     _built_in("JdbcSource", "sql.source.connector:SqlSource", f"{_CONFLUENT}.jdbc.JdbcSourceConnector"),

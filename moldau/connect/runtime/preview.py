@@ -75,7 +75,8 @@ def preview(config: ConnectorConfig, connection: Connection, count: int, timeout
 
 def _traced(chain: Chain, record: Record) -> list[StepResult]:
     """Apply the transforms to a record one by one, and return the result of each step."""
-    results, records = [], [record]
+    results = []
+    records = [record]
     for step in chain.steps:
         after = chain.apply_step(step, record, [_copied(current) for current in records])
         error = next((rejection.why for rejection in after.rejected.values()), None)
@@ -143,7 +144,8 @@ def _of_sink(config: ConnectorConfig, connection: Connection, timeout_s: float) 
 def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[Message]:
     """Yield the messages of a sink's topics from the beginning, without joining its group or committing."""
     assert isinstance(config.common, SinkSettings)
-    pattern, is_read = config.common.pattern, config.common.topic_filter()
+    pattern = config.common.pattern
+    is_read = config.common.topic_filter()
     topics = Admin(connection).topics(config.common.topics) if pattern is None else Admin(connection).topics()
     unread = {
         (topic.name, partition) for topic in topics if is_read(topic.name) for partition in range(len(topic.partitions))

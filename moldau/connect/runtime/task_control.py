@@ -42,7 +42,8 @@ class TaskControl:
 
         `prepare` is called on the task's thread before each run. If it raises, the task fails.
         """
-        settings, run = self._settings, partial(self._run, given, prepare)
+        settings = self._settings
+        run = partial(self._run, given, prepare)
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
         task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000)
         task.index = index
@@ -50,7 +51,8 @@ class TaskControl:
 
     def _run(self, given: Mapping[str, str], prepare: Prepare | None, task: WorkerTask) -> None:
         """Validate the connector's settings, then run the task once as a source or a sink."""
-        settings, connection = self._settings, self._connection
+        settings = self._settings
+        connection = self._connection
         try:
             # Resolve the settings on every start: a provider's secret may have changed.
             task.redactor = settings.redactor(given, connection.settings)

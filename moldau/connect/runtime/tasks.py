@@ -142,7 +142,8 @@ class WorkerTask:
     @property
     def trace(self) -> str:
         """The reason why the task has failed or is waiting. A failure is shown until the task has got past it."""
-        stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
+        stall = self.stall
+        held = [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 
     @property
@@ -194,7 +195,8 @@ class WorkerTask:
 
     def equip(self, connector: Connector) -> None:
         """Give a new connector instance the task's counters and gauges, which are kept across restarts."""
-        connector.counts, connector.once = self.counts, self.once
+        connector.counts = self.counts
+        connector.once = self.once
         # Bypass normal assignment, because a user's connector may declare a setting named `gauges`, which must keep
         # working.
         vars(connector)["gauges"] = self.gauges
@@ -212,7 +214,8 @@ class WorkerTask:
         if state in (TaskState.RUNNING, TaskState.FAILED):
             failed = [failure.error for failure in self.held.failures.values() if failure.reported.fatal]
             self.failure, state = (failed[-1], TaskState.FAILED) if failed else (self.failure, TaskState.RUNNING)
-        self.state, self._trace = state, ""
+        self.state = state
+        self._trace = ""
         self._wait = None
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None

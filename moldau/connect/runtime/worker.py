@@ -68,7 +68,8 @@ class WorkerConnector:
             task.topics.clear()
 
     def view(self) -> ConnectorView:
-        config, tasks = self.config, [task_view(task) for task in self.tasks]
+        config = self.config
+        tasks = [task_view(task) for task in self.tasks]
         passwords = chain_passwords(config.given)
         return ConnectorView(
             config.name, config.given, config.kind, self.state, "", tasks, self.topics, stored_passwords=passwords
@@ -112,7 +113,8 @@ class ConnectWorker:
         return {name: running.view() for name, running in self.connectors.items()} | invalid
 
     def view(self, name: str) -> ConnectorView | None:
-        running, invalid = self._connectors.get(name), self._invalid.get(name)
+        running = self._connectors.get(name)
+        invalid = self._invalid.get(name)
         return running.view() if running is not None else None if invalid is None else _shown_invalid(invalid)
 
     def storage_warning(self, name: str) -> str:
@@ -407,7 +409,8 @@ class ConnectWorker:
         late = self._control.stop(tasks)
         for running in connectors:
             running.former_topics = running.topics
-            running.tasks, running.division = [], None
+            running.tasks = []
+            running.division = None
         return late
 
 

@@ -226,7 +226,8 @@ class WorkerSettings:
         self._providers = _providers(
             {name: text for name, text in given.items() if name.startswith("config.providers")}
         )
-        written, given = given, self.resolve(given)
+        written = given
+        given = self.resolve(given)
         self._secrets = self._secrets_of(written, ())
         self.names_offsets_topic = "offset.storage.topic" in given
         ignored = _IGNORED | (_ONLY_ALONE if given.get("config.storage.topic") else _ONLY_IN_A_CLUSTER)
@@ -273,7 +274,8 @@ class WorkerSettings:
 
     def resolve(self, settings: Mapping[str, str]) -> dict[str, str]:
         """Return the settings with config provider references resolved. Raise BadSettings if that fails."""
-        resolved, problems = {}, {}
+        resolved = {}
+        problems = {}
         for name, text in settings.items():
             try:
                 resolved[name] = self._providers.expanded(text)
@@ -303,11 +305,13 @@ class WorkerSettings:
     def converter(self, side: str, name: str | None, settings: Mapping[str, str]) -> Converter:
         """Create the key or value converter `name`, by default the worker's. Raise BadSettings if it is invalid."""
         if name is None:
-            name, settings = self.settings[f"{side}.converter"], {**self.converters[side], **settings}
+            name = self.settings[f"{side}.converter"]
+            settings = {**self.converters[side], **settings}
         if name is None and side == "key":
             name = "StringConverter"
         elif name is None:
-            name, settings = "JsonConverter", {"schemas.enable": "false", "decimal.format": "NUMERIC", **settings}
+            name = "JsonConverter"
+            settings = {"schemas.enable": "false", "decimal.format": "NUMERIC", **settings}
         try:
             return converters.create_converter(name, settings, is_key=side == "key")
         except BadSettings as bad:

@@ -78,7 +78,8 @@ class Avro(FileFormat):
     def _writer(self, schema: Schema) -> tuple[str, Callable[[Any], bytes]]:
         """Return the text of the Avro schema for a Connect schema, and a function that encodes a value."""
         try:
-            text, convert = self._converter.schema_text(schema, None), self._converter.mapper(schema)
+            text = self._converter.schema_text(schema, None)
+            convert = self._converter.mapper(schema)
         except UnsupportedSchema as error:
             raise ValueError(f"Avro cannot represent the record's schema: {error}") from None
         parsed = AvroSchema(text)
@@ -94,13 +95,15 @@ class Avro(FileFormat):
         marker = hashlib.sha256(b"".join(chunks[:1])).digest()[:16]
         meta = ("avro.schema", shape, "avro.codec", self._codec)
         parts = [b"Obj\x01", _long(2), *(_sized(text.encode()) for text in meta), _long(0), marker]
-        count, block = 0, bytearray()
+        count = 0
+        block = bytearray()
         for left, chunk in zip(reversed(range(len(chunks))), chunks, strict=True):
             count += int.from_bytes(chunk[:4], "big")
             block += chunk[4:]
             if len(block) >= _BLOCK_BYTES or not left:
                 parts += [_long(count), _sized(_CODECS[self._codec](bytes(block))), marker]
-                count, block = 0, bytearray()
+                count = 0
+                block = bytearray()
         return b"".join(parts)
 
 

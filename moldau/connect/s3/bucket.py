@@ -160,7 +160,8 @@ def open_bucket(settings: S3Settings) -> Bucket:
         return with_sha256() if digest is Digest.SHA256 else plain
 
     try:
-        store, deletes = _store(settings, {}), _store(settings, NO_BODY)
+        store = _store(settings, {})
+        deletes = _store(settings, NO_BODY)
         plain, copies = (_store(settings, acl), _store(settings, acl | NO_BODY)) if acl else (store, deletes)
         digest = Digest.SHA256 if settings.sends_digest else Digest.NONE
         return Bucket(store, settings.bucket, Clients(copies, deletes, uploader), digest)

@@ -153,7 +153,8 @@ class PartitionCommits:
         The fingerprint and epoch are stored only for the last record of a batch. If the commit ended in the middle of a
         batch, the result has the stored epoch but an empty fingerprint.
         """
-        last, offset = self.record.last_record, (self.record.offset or 0) - 1
+        last = self.record.last_record
+        offset = (self.record.offset or 0) - 1
         if last is None or last[0] < offset:
             return None
         return LastRecord(offset, last[1] if last[0] == offset else "", self.record.last_epoch)

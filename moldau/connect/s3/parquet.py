@@ -80,7 +80,8 @@ class Parquet(FileFormat):
         """Determine the Parquet type of the values, and hold them until their file is written."""
         if schema is not None:
             try:
-                convert, arrow_type = self._mappers.get(schema), self._arrow_types.get(schema)
+                convert = self._mappers.get(schema)
+                arrow_type = self._arrow_types.get(schema)
                 rows = list(map(convert, values))
                 array = pa.array(rows, arrow_type)
                 return Chunk(arrow_type, pickle.dumps(array if len(rows) >= _ARRAY_VALUES_MIN else rows))
@@ -196,7 +197,8 @@ def _slices(chunks: Sequence[bytes | _HeldColumn], rows_max: int | None) -> Iter
             size += len(chunk)
         if values and (is_array or size >= _SLICE_BYTES or (rows_max is not None and len(values) >= rows_max)):
             yield values
-            values, size = [], 0
+            values = []
+            size = 0
         if is_array:
             yield content
     if values:

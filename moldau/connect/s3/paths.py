@@ -100,7 +100,8 @@ class Paths:
 
     def _period(self) -> tuple[int, list[Callable[[datetime], str]]]:
         """Return the time span of a directory in ms, and the functions that format the parts of its name."""
-        settings, daily = self._settings, ["'year'=YYYY", "'month'=MM", "'day'=dd"]
+        settings = self._settings
+        daily = ["'year'=YYYY", "'month'=MM", "'day'=dd"]
         duration_ms, pattern = {
             "Daily": (DAY_MS, self._delimiter.join(daily)),
             "Hourly": (_HOUR_MS, self._delimiter.join([*daily, "'hour'=HH"])),
@@ -244,7 +245,8 @@ class Paths:
 
         With an interval of up to a day, midnight is also a rotation time, because the schedule begins again each day.
         """
-        period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % DAY_MS
+        period_ms = self._settings.schedule_ms
+        of_day = self._local_ms(now_ms) % DAY_MS
         wait_ms = period_ms - of_day % period_ms
         return now_ms + (min(wait_ms, DAY_MS - of_day) if period_ms <= DAY_MS else wait_ms)
 
@@ -282,5 +284,6 @@ def _formatter(token: re.Match[str], is_english: bool, is_week_year: bool | None
         raise BadSettings({"path.format": f"{token[1]} is not supported; put literal text in single quotes"})
     if letter in "yYx" and is_week_year is not None:
         letter = "x" if is_week_year else "y"
-    number, modulus = _NUMBERS[letter], 100 if letter in "yYx" and width == 2 else 10_000
+    number = _NUMBERS[letter]
+    modulus = 100 if letter in "yYx" and width == 2 else 10_000
     return lambda at: f"{number(at) % modulus:0{width}}"

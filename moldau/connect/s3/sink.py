@@ -159,7 +159,8 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
         return plans
 
     def _buffer(self, plans: Mapping[TopicPartition, list[Run]], now_ms: int) -> None:
-        was_healthy, self._is_healthy = self._is_healthy, False
+        was_healthy = self._is_healthy
+        self._is_healthy = False
         for place, runs in plans.items():
             writer = self._writers[place]
             writer.last_record = self.last_records.get(writer.place)

@@ -86,7 +86,8 @@ class PartitionWriter:
                 except ValueError as error:
                     reject(record, str(error))
             return []
-        runs, start = [], 0
+        runs = []
+        start = 0
         for end in [*self._ends(records, times), None]:
             pieces = self._pieces(records[start:end], directories[start:end], reject)
             if end is not None or start < len(records):
@@ -128,8 +129,10 @@ class PartitionWriter:
 
         A commit never ends between records that came from the same Kafka message.
         """
-        size, span_ms = self.settings.flush_size, self.settings.rotate_ms
-        count, first_ms = self.buffer.records, self.buffer.first_ms
+        size = self.settings.flush_size
+        span_ms = self.settings.rotate_ms
+        count = self.buffer.records
+        first_ms = self.buffer.first_ms
         ends = []
         if span_ms > 0 or count + len(records) > size:
             for index, at_ms in enumerate(times):
@@ -219,7 +222,9 @@ class PartitionWriter:
         assert self._offset is not None
         last = self._closed[-1] if self._closed else None
         if last is not None and last.record is None and len(last.files) + len(files) <= _COMMIT_FILES:
-            last.files, last.offset, last.last_record = [*last.files, *files], self._offset, self.last_record
+            last.files = [*last.files, *files]
+            last.offset = self._offset
+            last.last_record = self.last_record
         else:
             self._closed.append(Commit(files, self._offset, self.last_record))
 

@@ -118,7 +118,8 @@ def parse_address(
     if scheme.removesuffix("+pymysql") in ("mysql", "mariadb"):
         if not place.startswith("//"):
             raise ValueError(f"expected //HOST:PORT/DATABASE after {scheme}:; failover modes are not supported")
-        parts, asked = _place(place, "3306"), _parameters(query, properties)
+        parts = _place(place, "3306")
+        asked = _parameters(query, properties)
         parts |= {name: asked.pop(name) for name in login if name in asked}
         return mysql_address(_with_login(parts, login), asked, mariadb=jdbc and scheme == "mariadb")
     if not jdbc:
@@ -195,7 +196,8 @@ def _place(place: str, port: str) -> dict[str, str]:
     authority, _, database = place[2:].partition("/")
     login, _, servers = authority.rpartition("@")
     user, _, password = login.partition(":")
-    hosts, ports = [], []
+    hosts = []
+    ports = []
     for server in filter(None, servers.split(",")):
         match = re.fullmatch(r"(\[[^\]]*\]|[^:]*)(?::([0-9]*))?", server)
         if match is None:

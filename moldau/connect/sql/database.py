@@ -273,7 +273,8 @@ class Database(ABC):
 
         Each value is the text of the column's default, or None if it has no default.
         """
-        rules, result = " ".join([self._rules(table.name), *chain.from_iterable(table.traits.unique)]), {}
+        rules = " ".join([self._rules(table.name), *chain.from_iterable(table.traits.unique)])
+        result = {}
         for described in sa.inspect(self.connection).get_columns(table.name.table, table.name.schema):
             if (column := described["name"]) not in columns:
                 continue
@@ -475,7 +476,8 @@ class Database(ABC):
         daylight saving time. Recent rows may then still use the old offset. Also, one local hour is repeated. Rows with
         a time in that hour must not be read until the hour occurs for the second time.
         """
-        written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
+        written = timedelta(seconds=max(offsets_s[:2]))
+        lowest = timedelta(seconds=min(offsets_s[1:]))
         if not written:
             return lowest
         earlier, later = sorted((timedelta(0), written))

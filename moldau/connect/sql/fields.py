@@ -95,7 +95,8 @@ def column_schema(column: TypeEngine[Any]) -> Schema:
     if kind is ColumnKind.DECIMAL:
         return _decimal_schema(column)
     if kind is ColumnKind.INTEGER:
-        small, big = isinstance(column, sa.SmallInteger), isinstance(column, sa.BigInteger)
+        small = isinstance(column, sa.SmallInteger)
+        big = isinstance(column, sa.BigInteger)
         return Schema("int16" if small else "int64" if big else "int32", optional=True)
     return Schema("float" if isinstance(column, sa.REAL) else _PLAIN[kind], optional=True)
 
@@ -105,7 +106,8 @@ def _decimal_schema(column: TypeEngine[Any]) -> Schema:
 
     Unlike Avro, PostgreSQL allows a negative scale, and a scale above the precision.
     """
-    precision, scale = getattr(column, "precision", None), getattr(column, "scale", None) or 0
+    precision = getattr(column, "precision", None)
+    scale = getattr(column, "scale", None) or 0
     if precision is None:
         return Schema("decimal", optional=True, scale=None)
     digits = max(precision - min(scale, 0), scale)

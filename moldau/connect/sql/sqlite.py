@@ -24,7 +24,8 @@ from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableN
 from moldau.connect.sql.fields import fixed_sqlite_field, sqlite_field
 from moldau.connect.sql.values import ColumnKind, ValueChanged, text_of
 
-_BUSY_MS, _BUSY_STEP_MS = 30_000, 250
+_BUSY_MS = 30_000
+_BUSY_STEP_MS = 250
 _EXACT_DIGITS = 15  # the decimal digits that a numeric column keeps
 
 
@@ -206,7 +207,8 @@ class SQLite(Database):
         self._many(f"DELETE FROM {self.quote(table.name)} WHERE {where}", table, keys, rows)
 
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
-        name, same = self.quote(table.name), " AND ".join(f"{self.quote(column)} IS ?" for column in columns)
+        name = self.quote(table.name)
+        same = " AND ".join(f"{self.quote(column)} IS ?" for column in columns)
         delete = f"DELETE FROM {name} WHERE _rowid_ = (SELECT _rowid_ FROM {name} WHERE {same} LIMIT 1)"
         return bool(self.driver.execute(delete, _stored(table, columns, [row])[0]).rowcount)
 

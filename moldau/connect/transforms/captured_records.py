@@ -55,7 +55,8 @@ def deletes_after(step: Step, topic: str, forms: Deletes) -> Deletes | None:
 
     `forms` are their forms before the step. Return None if the result may differ from one delete to the next.
     """
-    transform, predicate = step.transform, step.predicate
+    transform = step.transform
+    predicate = step.predicate
     is_by_topic = isinstance(predicate, TopicNameMatches)
     if step.passes_deletes or (is_by_topic and not step.applies_to(Record(topic, None))):
         return forms
@@ -90,7 +91,8 @@ class MarkedStep:
         `apply` checks the transform's predicate itself. A capture connector sometimes sends a row a second time. Such a
         row is dropped if the transform would make it look like a new event.
         """
-        step, mark = self._step, find_mark(record.headers)
+        step = self._step
+        mark = find_mark(record.headers)
         repeated = next((header for header in record.headers if header[0] == REPEATED_HEADER), None)
         if repeated is not None and not step.transform.takes_repeated_rows and step.applies_to(record):
             step.transform.counts["skipped_repeated_rows"] += mark is None or not mark.carrier
@@ -158,7 +160,8 @@ class MarkedStep:
         """
         if carrier.value is None and self._deletes_after(carrier.topic, Deletes.TOMBSTONE) == Deletes.NONE:
             return carrier
-        topic, has_key = carrier.topic, carrier.key is not None
+        topic = carrier.topic
+        has_key = carrier.key is not None
         try:
             outcome = apply(carrier)
         except Exception:  # noqa: BLE001 - an artificial delete must not fail the task

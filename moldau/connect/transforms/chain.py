@@ -177,7 +177,8 @@ class Chain:
         As many leading steps as possible process the batch as a whole. Return the batch after these steps, and the
         result of the remaining steps. That result is None if no steps remain.
         """
-        given, done = len(records), 0
+        given = len(records)
+        done = 0
         self.masked_keys.clear()
         self.redacted_keys.clear()
         if self._masks_copies and records:  # the first record is enough: a source parses all lines or none
@@ -199,7 +200,8 @@ class Chain:
             if result is None:
                 break
             step.look_at(repeat(records.key, len(records)), records.values)
-            records, done = result, done + 1
+            records = result
+            done = done + 1
         self._count(given - len(records), 0, 0, 0)
         if done == len(self.steps):
             self._count(len(records), len(records), 0, 0)
@@ -223,7 +225,8 @@ class Chain:
         is_preview = earlier is not None
         if not is_preview:
             self._excerpts.start(records if steps and steps[0] is self.steps[0] else ())
-        given, earlier = len(records), earlier or EarlierValues()
+        given = len(records)
+        earlier = earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         is_marked = has_marks(records)
         for step in steps:
@@ -249,7 +252,8 @@ class Chain:
         Each piece is a separate record. Filters and predicates test parsed fields, and only the first piece has such
         fields.
         """
-        decisions, transform = self._line_decisions, step.transform
+        decisions = self._line_decisions
+        transform = step.transform
         if transform.filters and not step.is_user_code:
             return decisions.once(line, step.name, step.with_predicate(apply))
         if step.predicate is not None and (transform.removes_data or step.is_user_code):
@@ -312,7 +316,8 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
         reshapes.append(step.transform.reshape)
     if not (reshapes and records and isinstance(records.values, JsonValues)):
         return records, 0
-    steps, contents = steps[: len(reshapes)], records.values.utf8
+    steps = steps[: len(reshapes)]
+    contents = records.values.utf8
     try:
         result = reshaped(records.values, records.topic, reshapes)
     except (ValueError, RecursionError, msgspec.DecodeError):  # fall back to single records, which reports the error

@@ -138,14 +138,17 @@ class DataTransform(Transform):
             return record
         data, result = (self.without_schema(data), None) if schema is None else self.with_schema(data, schema)
         if self.on_key:
-            record.key, record.key_schema = data, result
+            record.key = data
+            record.key_schema = result
         else:
-            record.value, record.value_schema = data, result
+            record.value = data
+            record.value_schema = result
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
         """Transform a whole batch of schemaless records that share one key."""
-        function, skips = self.without_schema, self.skips_null
+        function = self.without_schema
+        skips = self.skips_null
         if self.on_key:
             key = None if records.key is None and skips else function(records.key)
             return SameKeyRecords(records.topic, key, records.values)

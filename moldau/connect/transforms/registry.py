@@ -142,7 +142,8 @@ def _link(chain: Sequence[Step]) -> None:
     parsed: set[str] = set()
     inputs: dict[str, Collection[str]] = {}
     for index, step in enumerate(chain, 1):
-        transform, later = step.transform, [other.transform for other in chain[index:]]
+        transform = step.transform
+        later = [other.transform for other in chain[index:]]
         transform.later_fields = {field.name for other in later for field in other.named_fields}
         transform.later_removed = {name for other in later for name in other.removed_by_name}
         transform.earlier_added = {name for other in chain[: index - 1] for name in other.transform.added_fields}
@@ -218,8 +219,10 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         raise BadSettings({"predicate": f"{predicate} is not listed in `predicates`"})
     if "negate" in own and not predicate:
         raise BadSettings({"negate": "there is no predicate to negate"})
-    negate, most_records = _parsed(_NEGATE, own), _parsed(_MISSING_FIELDS, own)
-    kind, type_name = _find(own, TRANSFORMS), own["type"].strip()
+    negate = _parsed(_NEGATE, own)
+    most_records = _parsed(_MISSING_FIELDS, own)
+    kind = _find(own, TRANSFORMS)
+    type_name = own["type"].strip()
     rest = {key: text for key, text in own.items() if key not in STEP_SETTINGS}
     transform: Transform
     if isinstance(kind, type) and issubclass(kind, Transform):

@@ -90,7 +90,8 @@ class Copy:
         self.columns = self._compared_columns()
         key = self._key()
         self.columns.sort(key=lambda column: key.index(column) if column in key else len(key))
-        self.width, self.has_key = len(key) or len(self.columns), bool(key)
+        self.width = len(key) or len(self.columns)
+        self.has_key = bool(key)
         for feed in feeds:
             fields = {self._column(field): field for field in feed.shape.fields}
             feed.fields = [fields.get(column) for column in self.columns]
@@ -232,7 +233,9 @@ class Copy:
 
         Call this only if `hashes_on_servers` is true.
         """
-        reader, origins, constants = feed.table.reader, feed.shape.origins, feed.shape.constants or {}
+        reader = feed.table.reader
+        origins = feed.shape.origins
+        constants = feed.shape.constants or {}
         return [
             reader.columns[origins[field]].text_sql
             if field is not None and field in origins
@@ -251,11 +254,13 @@ class Copy:
 
         This requires a single source table. Its key must sort in the same way as the target's key.
         """
-        source, key = self.feeds[0].table.reader, list(self.reader.key)
+        source = self.feeds[0].table.reader
+        key = list(self.reader.key)
         origins = dict(zip(self.columns, self.feeds[0].origins, strict=False))
         if len(self.feeds) > 1 or not key or list(map(origins.get, key)) != source.range_columns:
             return None
-        ours, theirs = [self.reader.columns[name] for name in key], [source.columns[name] for name in source.key]
+        ours = [self.reader.columns[name] for name in key]
+        theirs = [source.columns[name] for name in source.key]
         pairs = zip(ours, theirs, strict=False)
         return key if all(one.order == other.order and one.form is not Form.OTHER for one, other in pairs) else None
 
@@ -284,7 +289,8 @@ class Copy:
             expected = list(map(self._normalized, zip(*columns, strict=True)))
             for place, (index, _) in enumerate(checked):
                 if [batch[number].texts[place] for number, _ in written] != list(map(itemgetter(index), expected)):
-                    feed.origins[index], self.origins_failed = None, True
+                    feed.origins[index] = None
+                    self.origins_failed = True
             yield from expected
 
     def _exact_fields(self, row: Written) -> Mapping[str, Any]:
@@ -306,7 +312,8 @@ class Copy:
         """
         if (schema := shape.schemas.get(field or "")) is None:
             return None
-        declared, family = self._table.columns[column], self._target.database.family
+        declared = self._table.columns[column]
+        family = self._target.database.family
         return debezium_types.reader(
             schema,
             declared,
@@ -324,7 +331,8 @@ class Copy:
         """
         if column not in self._table.columns or not values:
             return list(map(texts.text, values))
-        table, read = self._table, self._value_reader(shape, column, field)
+        table = self._table
+        read = self._value_reader(shape, column, field)
         try:
             converted = [None if value is None else read(value) for value in values] if read else values
             if self._options.zone is not UTC:
@@ -365,12 +373,14 @@ class Copy:
 
 def _batches(rows: Iterable[SourceRow]) -> Iterator[list[SourceRow]]:
     """Group rows into batches of limited count and size."""
-    batch, size = [], 0
+    batch = []
+    size = 0
     for row in rows:
         batch.append(row)
         size += row.size
         if len(batch) >= _BATCH_ROWS or size >= _BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch

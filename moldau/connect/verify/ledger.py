@@ -41,7 +41,9 @@ class Ledger:
 
         Each row is given as its identifying column values and a hash of its content.
         """
-        balances, encode, count = self._balances, msgspec.json.encode, 0
+        balances = self._balances
+        encode = msgspec.json.encode
+        count = 0
         for identity, row_hash in rows:
             count += 1
             entry = (encode(identity), row_hash)

@@ -28,7 +28,8 @@ def surprising_mapping(form: Form, schema: Schema, column: TypeEngine[Any], *, i
         column: The type of the copy's column.
         is_converted: Whether the sink converts the field by its semantic type.
     """
-    kind, name = kind_of(column), schema.name or ""
+    kind = kind_of(column)
+    name = schema.name or ""
     if schema.items is not None:
         item_column = column.item_type if isinstance(column, sa.ARRAY) else sa.Text()
         return surprising_mapping(Form.OTHER, schema.items, item_column, is_converted=is_converted)

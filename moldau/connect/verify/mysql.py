@@ -98,7 +98,9 @@ def _column(name: str, declared: str, collation: str | None) -> Column:
     """Describe a MySQL column for the comparison: the SQL that gives its text, and how its values sort."""
     parts = _DECLARED.match(declared)
     assert parts is not None
-    kind, length, scale = parts[1].lower(), int(parts[2] or 0), int(parts[3] or 0)
+    kind = parts[1].lower()
+    length = int(parts[2] or 0)
+    scale = int(parts[3] or 0)
     form, value = _TYPES.get(kind, (Form.OTHER, "{0}"))
     if (kind == "decimal" and scale) or (kind in ("time", "datetime", "timestamp") and length):
         value = _TRIMMED.format(value)
@@ -142,7 +144,8 @@ class MySqlSourceTable:
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         """Yield the converted rows that match a condition, with the results of the SQL expressions in `texts`."""
-        table, width = self._table.table, len(self.names)
+        table = self._table.table
+        width = len(self.names)
         statement = self.reader.select([select_list(table, self._table.used), *texts], condition)
         for cells in read_cells(self._connection, table, statement + ("" if limit is None else f" LIMIT {limit}")):
             self._note_adjusted_dates(cells)

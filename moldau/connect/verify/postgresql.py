@@ -93,7 +93,8 @@ class PostgresReader(TableReader):
 
     def __init__(self, query: Query, name: str, relation: str) -> None:
         """Read a PostgreSQL table's columns, key and estimated size, to prepare a comparison of its rows."""
-        columns, key = {}, {}
+        columns = {}
+        key = {}
         for column, quoted, type_name, declared, collation, place in list(query(_COLUMNS.format(literal(name)))):
             form, text_sql = _TYPES.get(type_name, (Form.OTHER, _PLAIN))
             order = form.name
@@ -126,7 +127,8 @@ class PostgresReader(TableReader):
 
     def keyless_pieces(self, rows: int) -> Iterator[str]:
         """Yield conditions that divide a table without a key into page ranges of about `rows` rows."""
-        step, start = max(1, rows // _ROWS_PER_PAGE), 0
+        step = max(1, rows // _ROWS_PER_PAGE)
+        start = 0
         while start + step < self._pages:
             yield f"ctid >= '({start},0)' AND ctid < '({start + step},0)'"
             start += step
@@ -170,7 +172,8 @@ class PostgresSourceTable:
 
     def __init__(self, session: _SourceSession, context: TableContext, stored: StoredTable) -> None:
         """Describe a captured table: its conversions, its reader, and its unsupported and generated columns."""
-        self._session, settings = session, context.settings
+        self._session = session
+        settings = context.settings
         self._counts = settings.counts
         with session.reading():
             self._table = CapturedTable(context, stored.relation, stored.facts)
@@ -196,7 +199,8 @@ class PostgresSourceTable:
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         """Yield the converted rows that match a condition, with the results of the SQL expressions in `texts`."""
-        columns, width = self.reader.columns, len(self.names)
+        columns = self.reader.columns
+        width = len(self.names)
         selected = [columns[name].quoted if index in self._used else "NULL" for index, name in enumerate(self.names)]
         statement = self.reader.select([*selected, *texts], condition) + ("" if limit is None else f" LIMIT {limit}")
         for raw in self._session.raw_rows(statement):

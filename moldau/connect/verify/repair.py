@@ -60,7 +60,8 @@ def _through_topic(capture: CaptureSource, bootstrap: str | None, signal: str) -
     restarted.
     """
     servers = capture.signal_servers or bootstrap
-    topic, lines = capture.signal_topic or f"{capture.prefix}-signal", []
+    topic = capture.signal_topic or f"{capture.prefix}-signal"
+    lines = []
     if "kafka" not in capture.signal_channels:
         # Avoid the default name PREFIX-signal, because a sink's topics.regex may match it.
         topic = capture.signal_topic or f"signals-{capture.prefix}"

@@ -97,7 +97,8 @@ class Route:
         self._reads = sink.common.topic_filter()
         self._chains = source.make_chain(), sink.make_chain()
         self._options = options
-        capture, writer = source.make(), sink.make()
+        capture = source.make()
+        writer = sink.make()
         assert isinstance(capture, CaptureSource)
         assert isinstance(writer, SqlSink | DebeziumSqlSink)
         self.binary_mode = capture.binary_mode
@@ -163,7 +164,8 @@ class Route:
         keys, values = self._converters
         try:
             value, value_schema = values.decode(values.encode(record.value, record.value_schema))
-            key, key_schema = record.key, record.key_schema
+            key = record.key
+            key_schema = record.key_schema
             if isinstance(keys, JsonConverter):
                 key, key_schema = keys.decode(keys.encode(key, key_schema))
         except ConversionFailed as error:
@@ -272,7 +274,8 @@ def _with_contents(record: Record, other: SinkRecord) -> Record:
 
 def _records(table: SourceTable, rows: Sequence[Row]) -> list[Record]:
     """Return the snapshot records that the connector would build for these rows."""
-    events, source = table.events, table.source_block
+    events = table.events
+    source = table.source_block
     return [to_record(events.read(row, source)) for row in rows]
 
 
@@ -304,7 +307,8 @@ def _as_later_change(record: Record) -> Record:
     schemas = record.value_schema.fields["source"].fields
     source = dict(record.value["source"])
     for name in source.keys() - _SAME_IN_ALL_CHANGES:
-        kind, value = schemas[name].type, source[name]
+        kind = schemas[name].type
+        value = source[name]
         source[name] = f"{value}1" if kind == "string" else (value or 0) + (1 if kind == "int32" else _LATER)
     times = {name: record.value[name] + _LATER for name in ("ts_ms", "ts_us", "ts_ns")}
     transaction = {"id": "1", "total_order": 1, "data_collection_order": 1}

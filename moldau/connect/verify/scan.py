@@ -53,14 +53,17 @@ class Scan:
     def _by_ranges(self, key: Sequence[str], thread: Executor) -> None:
         """Compare the checksums of each key range. If they differ, record the hash of each row in that range."""
         copy = self._copy
-        [feed], target = copy.feeds, copy.reader
-        source, low = feed.table.reader, None
+        [feed] = copy.feeds
+        target = copy.reader
+        source = feed.table.reader
+        low = None
         for key_range in source.ranges(self._range_rows):
             # This range's upper bound is not a valid key in the target, so merge the range with the next.
             if not target.can_search(key, key_range.high):
                 continue
             key_range, low = key_range._replace(low=low), key_range.high
-            ours, theirs = source.within(source.range_columns, key_range), target.within(key, key_range)
+            ours = source.within(source.range_columns, key_range)
+            theirs = target.within(key, key_range)
             pending = thread.submit(source.checksum, copy.source_texts_sql(feed), ours)
             checksum = target.checksum(copy.target_texts_sql, theirs)
             if pending.result() == checksum and checksum is not None:
@@ -74,7 +77,8 @@ class Scan:
 
         Source and target are read alternately, so that rows in the same order are matched in memory.
         """
-        copy, rows = self._copy, self._range_rows
+        copy = self._copy
+        rows = self._range_rows
         sources = ((feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows))
         for source, piece in itertools.zip_longest(sources, copy.reader.pieces(rows)):
             if source is not None:

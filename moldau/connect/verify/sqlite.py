@@ -35,7 +35,8 @@ _SHORTCUTS = {
 class SqliteReader(TableReader):
     def __init__(self, target: SqliteTarget, table: SqlTable) -> None:
         """Read a SQLite table's columns, primary key and size, to prepare a comparison of its rows."""
-        database, name = target.database, target.database.quote(table.name)
+        database = target.database
+        name = target.database.quote(table.name)
         columns = {column: _column(database.quote(column), kind) for column, kind in table.kinds.items()}
         table_name = self.string(table.name.table)
         key = list(target.query(f"SELECT name FROM pragma_table_info({table_name}) WHERE pk ORDER BY pk"))
@@ -101,7 +102,8 @@ class SqliteReader(TableReader):
 
 def _column(quoted: str, kind: ColumnKind) -> Column:
     """Describe a SQLite column for the comparison: the SQL that gives its text, and how its values sort."""
-    form, text_sql = _FORMS.get(kind, Form.OTHER), f"moldau_{kind.name}({{0}})"
+    form = _FORMS.get(kind, Form.OTHER)
+    text_sql = f"moldau_{kind.name}({{0}})"
     if kind in _SHORTCUTS:
         text_sql = f"CASE {_SHORTCUTS[kind]} ELSE {text_sql} END"
     order = CODE_POINTS if form is Form.TEXT else form.name

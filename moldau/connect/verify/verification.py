@@ -36,9 +36,11 @@ from moldau.connect.verify.texts import Form, Texts
 from moldau.core.base.errors import ConfigError
 
 _PLAIN_TABLE = re.compile(r"([\w-]+)\\?\.([\w-]+)")
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.1, 2.0
+_FIRST_PAUSE_S = 0.1
+_LONGEST_PAUSE_S = 2.0
 _PAGE_BYTES = 24 << 20  # the memory limit for the mismatched rows that are rechecked together
-_SUSPECT_BYTES, _COLUMN_BYTES = 2000, 160
+_SUSPECT_BYTES = 2000
+_COLUMN_BYTES = 160
 
 
 @dataclass(frozen=True)
@@ -81,17 +83,21 @@ class Verification:
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         """Prepare the comparison. Raise ConfigError if the connectors are not a capture connector and a SQL sink."""
-        capture, writer = source.make(), sink.make()
+        capture = source.make()
+        writer = sink.make()
         if not isinstance(capture, CaptureSource):
             raise ConfigError(f"{source.name} is not a capture connector of PostgreSQL, MySQL or MariaDB")
         if not isinstance(writer, SqlSink | DebeziumSqlSink):
             raise ConfigError(f"{sink.name} is not a SQL sink")
-        self._capture, self._writer, self._configs = capture, writer, (source, sink)
+        self._capture = capture
+        self._writer = writer
+        self._configs = (source, sink)
         self._options = writer._sink_options()
         self._limits = limits
         self._selected = Patterns(limits.tables)
         self._progress = progress
-        self._now_s, self._sleep = now_s, sleep
+        self._now_s = now_s
+        self._sleep = sleep
         self._report = Report()
         self._rows = self._estimated_rows = 0
 
@@ -134,7 +140,8 @@ class Verification:
     def _plan(self) -> list[_Check]:
         """Add a report for each selected table of the sink, and return a check for each table that can be compared."""
         feeds = self._feeds()
-        deadline_s, checks = self._now_s() + self._limits.wait_s, []
+        deadline_s = self._now_s() + self._limits.wait_s
+        checks = []
         for name, of_table in feeds.items():
             report = TableReport([str(feed.table.id) for feed in of_table], str(name))
             if self._selected and not any(map(self._selected.match, report.sources)):
@@ -183,7 +190,8 @@ class Verification:
 
     def _unmatched_names(self, tables: Sequence[TableId]) -> Iterator[TableReport]:
         """Yield a problem report for each configured table or topic that is missing from the source."""
-        capture, known = self._capture, {str(table).lower() for table in tables}
+        capture = self._capture
+        known = {str(table).lower() for table in tables}
         metadata = capture.topic(capture.transaction_suffix), capture.topic("message"), capture.heartbeat_topic
         topics = {*self._route.reached_topics, *metadata, capture.prefix}  # schema changes go to the topic PREFIX
         advice = "check the source's include and exclude lists and its user's rights, or choose the tables with --table"
@@ -231,7 +239,8 @@ class Verification:
     def _scan(self, check: _Check) -> None:
         """Compare a target table with its source once, and queue the mismatched rows for another lookup."""
         report, check.on_servers, check.waiting = check.report, False, iter(())
-        report.findings, report.unchecked = [], 0
+        report.findings = []
+        report.unchecked = 0
         with self._reporting(report):
             ledger = self._resources.enter_context(closing(Ledger()))
             check.copy.confirm_origins()
@@ -250,7 +259,8 @@ class Verification:
         The rows of all tables are checked together, as many as memory allows, so that they share one wait.
         """
         while active := [check for check in checks if self._fill(check, sum(c.report.unchecked > 0 for c in checks))]:
-            deadline_s, pause_s = None, _FIRST_PAUSE_S
+            deadline_s = None
+            pause_s = _FIRST_PAUSE_S
             while active:
                 is_last = not self._limits.wait_s or (deadline_s is not None and self._now_s() >= deadline_s)
                 self._progress(Progress(self._rows, self._estimated_rows, sum(c.report.unchecked for c in active)))
@@ -266,7 +276,8 @@ class Verification:
 
         Return whether there are any.
         """
-        size, suspect_bytes = 0, _SUSPECT_BYTES + _COLUMN_BYTES * len(check.copy.columns)
+        size = 0
+        suspect_bytes = _SUSPECT_BYTES + _COLUMN_BYTES * len(check.copy.columns)
         if check.report.differences < self._limits.differences:
             for identity in check.waiting:
                 check.watched[identity] = None
@@ -280,19 +291,25 @@ class Verification:
 
         Report a row that still differs if this is the last lookup, or if the row changes too often.
         """
-        copy, report, watched, check.watched = check.copy, check.report, check.watched, {}
+        copy = check.copy
+        report = check.report
+        watched = check.watched
+        check.watched = {}
         # Take away the queue of unchecked keys, so that an error ends the lookups for this table. The queue is put back
         # below.
-        waiting, check.waiting = check.waiting, iter(())
+        waiting = check.waiting
+        check.waiting = iter(())
         with self._reporting(report):
             copy.look_for_absent_columns()
             source, target = copy.look_up(watched.keys(), self._limits.range_rows)
-            report.absent_columns, report.mapped_columns = copy.absent, copy.mapped
+            report.absent_columns = copy.absent
+            report.mapped_columns = copy.mapped
             # The scan assumed that a key has the same text in both databases, but the connectors change the key. `run`
             # scans the table again.
             if check.on_servers and copy.origins_failed:
                 return
-            check.waiting, differences = waiting, report.differences
+            check.waiting = waiting
+            differences = report.differences
             for identity, suspect in watched.items():
                 rows = tuple(sorted(source.get(identity, ()))), tuple(sorted(target.get(identity, ())))
                 if suspect is None:

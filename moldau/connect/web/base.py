@@ -306,10 +306,12 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
 
     def _items(self, records: Sequence[SinkRecord]) -> Iterator[Item]:
         """Encode the records and yield their queue items. A bad record is skipped or yielded with its error."""
-        part, last = 0, None
+        part = 0
+        last = None
         for index, record in enumerate(records):
             is_same = last is not None and record.offset == last.offset and record.origin == last.origin
-            part, last = part + 1 if is_same else 0, record
+            part = part + 1 if is_same else 0
+            last = record
             try:
                 encoded = self.encode(record, part)
             except (Invalid, ConversionFailed, UnicodeEncodeError, RecursionError) as error:
@@ -372,7 +374,8 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
     def _begin(self) -> None:
         """Take as many items from the queue as fit in one request, and send them in a new thread."""
         most = self._sizes.pop() if self._sizes else self._limits.records
-        queue, route = self._queue, self._queue[0].route
+        queue = self._queue
+        route = self._queue[0].route
         items: list[Item] = []
         size = 0
         while queue and len(items) < most and queue[0].error is None:
@@ -392,7 +395,8 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
             except BaseException as error:  # noqa: BLE001 - raised again in the task's thread
                 response.set_exception(error)
 
-        self._sent, self._response = items, response
+        self._sent = items
+        self._response = response
         threading.Thread(target=run, name=f"{self.name}-request", daemon=True).start()
 
     def _finish(self, future: Future[HttpResponse]) -> None:
@@ -413,7 +417,8 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
             self._wait(error, is_partial=self.has_topic_urls and future.exception() is None)
         except ConnectorTaskFailed as error:
             self._fatal = error
-        self._sent, self._response = [], None
+        self._sent = []
+        self._response = None
         self._queue.extendleft(reversed(left))
         self._queued_bytes += sum(len(item.payload) for item in left)
         if not self._queue:
@@ -430,7 +435,8 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
             self._rejections = 0
             return self.accepted(items, response)
         if len(items) == 1:
-            why, self._rejections = self.endpoint.describe(response), self._rejections + 1
+            why = self.endpoint.describe(response)
+            self._rejections = self._rejections + 1
             if self._rejections >= _SUSPICIOUS_REJECTIONS:
                 message = "%s: the last %d records were all rejected, so the cause may be in the server: %s"
                 self.reminders.warn(message, self.name, self._rejections, why)

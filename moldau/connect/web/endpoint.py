@@ -106,10 +106,12 @@ class Endpoint:
         if body is not None:
             headers["Content-Type"] = kind
             if self._compresses:
-                body, headers["Content-Encoding"] = gzip.compress(body, 1, mtime=0), "gzip"
+                body = gzip.compress(body, 1, mtime=0)
+                headers["Content-Encoding"] = "gzip"
         failures: list[str] = []
         while True:
-            url, client = self._urls[self._current], self._clients[self._current]
+            url = self._urls[self._current]
+            client = self._clients[self._current]
             login = {"Authorization": url.authorization} if url.authorization else {}
             try:
                 return client.request(method, url.path + path, body, headers | login | self._headers)

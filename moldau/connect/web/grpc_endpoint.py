@@ -75,7 +75,8 @@ class GrpcEndpoint(Endpoint):
         return f"the gRPC call to {self.name} fails with {self.excerpt(response.body.decode())}"
 
     def close(self) -> None:
-        channel, self._channel = self._channel, None
+        channel = self._channel
+        self._channel = None
         if channel is not None:
             channel.close()
 

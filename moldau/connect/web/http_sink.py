@@ -158,7 +158,8 @@ class HttpSink(UrlSink):
         del part
         if self.leaves_out(record):
             return None
-        value, target = record.value, self.target
+        value = record.value
+        target = self.target
         if self._variables:
             target = _VARIABLE.sub(lambda match: _url_part(getattr(record, match[1])), target)
         if isinstance(value, str | bytes) and self.form == "string":

@@ -104,7 +104,8 @@ class LogEncoding(ABC):
             log[names["time_unix_nano"]] = self.scalar(_take_nanoseconds(rest, millis))
         if record.timestamp in range(10**13):
             log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
-        severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
+        severity = _take(rest, "severity", str)
+        number = _take(rest, "severity_number", int)
         # Restore OTLP's TRACE level, which Moldau's log records store as debug.
         if severity == "debug" and number in range(1, 5):
             severity = "trace"

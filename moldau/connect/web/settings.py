@@ -117,11 +117,13 @@ class ConnectionSettings(Connector):
 
     def _read_stores(self) -> ssl.SSLContext:
         """Build a TLS context from the trust and key stores. Raise BadSettings if one cannot be read."""
-        setting, path = "ssl.truststore.location", self.truststore
+        setting = "ssl.truststore.location"
+        path = self.truststore
         try:
             trusted = trusted_certificates(path, secret_text(self.truststore_password)) if path else None
             context = client_context(ca_text=trusted)
-            setting, path = "ssl.keystore.location", self.keystore
+            setting = "ssl.keystore.location"
+            path = self.keystore
             if path:
                 load_key(context, path, secret_text(self.keystore_password), secret_text(self.key_password))
         except ssl.SSLError:

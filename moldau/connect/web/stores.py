@@ -157,8 +157,10 @@ def _jks_key(info: bytes, password: str) -> bytes:
         return start, start + (int.from_bytes(info[at + 2 : start]) if extra else info[at + 1])
 
     start, end = span(span(span(0)[0])[1])
-    digest, hidden = info[start : start + _SHA1_BYTES], info[start + _SHA1_BYTES : end - _SHA1_BYTES]
-    secret, stream = password.encode("utf-16-be"), b""
+    digest = info[start : start + _SHA1_BYTES]
+    hidden = info[start + _SHA1_BYTES : end - _SHA1_BYTES]
+    secret = password.encode("utf-16-be")
+    stream = b""
     while len(stream) < len(hidden):
         digest = hashlib.sha1(secret + digest, usedforsecurity=False).digest()
         stream += digest

@@ -92,10 +92,12 @@ class RefreshingCache:
                 return  # another thread loaded it meanwhile
             try:
                 entry.value = load()
-                entry.problem, entry.error = "", None
+                entry.problem = ""
+                entry.error = None
                 entry.loaded_at = self._now()
             except Exception as error:
-                entry.problem, entry.error = str(error) or type(error).__name__, error
+                entry.problem = str(error) or type(error).__name__
+                entry.error = error
                 took_s = self._now() - asked_at
                 if took_s > SLOW_S:
                     entry.rest_until = self._now() + BACKOFF_FACTOR * took_s

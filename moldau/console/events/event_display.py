@@ -86,7 +86,8 @@ class EventDisplay:
         # Both values are ids of events, so a rule that masks event ids must hide them too.
         if self._hides_id or self._hidden_metadata is not None:
             return "", ""
-        event_id, stored = event.id or f"{event.stream}@{event.version}", metadata or {}
+        event_id = event.id or f"{event.stream}@{event.version}"
+        stored = metadata or {}
         correlation, causation = (
             _text(stored[key]) if key in stored else event_id for key in (CORRELATION_ID, CAUSATION_ID)
         )

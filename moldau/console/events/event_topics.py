@@ -58,7 +58,8 @@ def topic_kinds(login: ClusterLogin, topics: Iterable[TopicDescription], empty: 
         with login.brokers() as brokers:
             results = describe_configs(brokers.any, TOPIC_RESOURCE, new, _SETTINGS)
         for result in (result for result in results if not result.error_code):
-            topic, values = visible[result.resource_name], {row.name: row.value for row in result.configs}
+            topic = visible[result.resource_name]
+            values = {row.name: row.value for row in result.configs}
             if values.get(CONDITION) == KEY_VERSION:
                 known[topic.name, topic.id] = TopicKind.INDEXED
             elif values.get("retention.ms") != "-1" or values.get("cleanup.policy") != "delete":

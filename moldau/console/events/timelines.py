@@ -14,7 +14,9 @@ SCAN_BYTES = 64 << 20
 
 # A log can only be fetched forwards, so it is searched backwards in windows of offsets. The windows grow until one
 # holds about _WINDOW_BYTES.
-_FIRST_WINDOW, _GROWTH, _WINDOW_BYTES = 64, 4, 8 << 20
+_FIRST_WINDOW = 64
+_GROWTH = 4
+_WINDOW_BYTES = 8 << 20
 
 
 class Timeline(NamedTuple):
@@ -55,11 +57,13 @@ async def scanned_page(log: EventLog, stream: str, upto: int | None, before: int
     high = end if before is None else min(before, end)
     scan = _Scan(log, lambda event: event.stream == stream and (upto is None or event.version <= upto))
     events: list[StoredEvent] = []
-    lowest, window = high - SCAN_OFFSETS, _FIRST_WINDOW
+    lowest = high - SCAN_OFFSETS
+    window = _FIRST_WINDOW
     while high > max(lowest, scan.start_offset) and len(events) < PAGE and scan.bytes_read < SCAN_BYTES:
         low = max(high - window, lowest, scan.start_offset)
         events += reversed(await scan.between(partition, low, high, keep=PAGE))
-        high, window = low, scan.window_after(window)
+        high = low
+        window = scan.window_after(window)
         if events and events[-1].version <= 1:
             break
     if events and (
@@ -96,7 +100,8 @@ async def events_around(
         middle = min(offsets.get(partition, end), end)
         scan = _Scan(log, is_wanted)
         low = high = middle
-        window, matches = _FIRST_WINDOW, 0
+        window = _FIRST_WINDOW
+        matches = 0
         while low > scan.start_offset or high < end:
             if (
                 max(middle - low, high - middle) >= reach
@@ -105,12 +110,15 @@ async def events_around(
             ):
                 is_complete = False
                 break
-            lower, higher = max(low - window, middle - reach, 0), min(high + window, middle + reach, end)
+            lower = max(low - window, middle - reach, 0)
+            higher = min(high + window, middle + reach, end)
             for first, stop in ((lower, low), (high, higher)):
                 more = await scan.between(partition, first, stop, keep=limit + 1)
                 events += more
                 matches += len(more)
-            low, high, window = lower, higher, scan.window_after(window)
+            low = lower
+            high = higher
+            window = scan.window_after(window)
         if matches:
             deleted = (await log.deleted_since(partition, low)).streams
             events = [event for event in events if event.stream not in deleted]

@@ -59,7 +59,8 @@ def fields(
     known = {check.name: check for check in checks}
     form_fields = []
     for name in dict.fromkeys([*known, *sorted(config)]):
-        check, value = known.get(name), config.get(name)
+        check = known.get(name)
+        value = config.get(name)
         secret = is_secret(name, value, check)
         is_set = name in (before if secret else config)
         form_fields.append(ConnectorField(name, "" if secret else value or "", is_set, secret, check))
@@ -75,7 +76,8 @@ def config_of(form: Mapping[str, str], before: Mapping[str, str]) -> dict[str, s
     for field, text in form.items():
         if not field.startswith(PREFIX):
             continue
-        name, value = field.removeprefix(PREFIX), text.strip()
+        name = field.removeprefix(PREFIX)
+        value = text.strip()
         if not value and name in before and is_secret(name, before[name]):
             value = before[name]
         if value:

@@ -18,7 +18,10 @@ from moldau.core.base.errors import ErrorCode
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS
 
-TEXT, BASE64, NONE, SCHEMA = "text", "base64", "none", "schema"
+TEXT = "text"
+BASE64 = "base64"
+NONE = "none"
+SCHEMA = "schema"
 BYTES_MAX = 100_000_000  # deliberately high, so that only the topic's own size limit applies
 _BASE64_HEADER = "base64:"
 

@@ -158,7 +158,8 @@ class ClusterMonitor:
         for name, total in written.items():
             added[name[1][0]] += total - self._written.get(name, 0)
         passed_s = now_s - self._written_at
-        self._written, self._written_at = written, now_s
+        self._written = written
+        self._written_at = now_s
         rates = [TopicRate(topic, records / passed_s) for topic, records in added.items() if records and passed_s > 0]
         return sorted(rates, key=lambda rate: -rate.per_s)
 

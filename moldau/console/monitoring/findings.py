@@ -203,7 +203,8 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, bloc
     for lag in groups:
         name = lag.group.name
         page: tuple[tuple[str, ...], dict[str, str]] = (("groups", "show"), {"group": name})
-        seconds, members = lag.seconds(now_ms) or 0.0, len(lag.group.members)
+        seconds = lag.seconds(now_ms) or 0.0
+        members = len(lag.group.members)
         if lag.after_end:
             places = f"{lag.after_end} of its partitions"
             text = f"Group {name} may skip records: its offset is after the log end in {places}"
@@ -257,7 +258,8 @@ def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
     for node in nodes:
         if node.kind is NodeKind.MIRROR and node.errors:
             continue  # `findings` reports these errors
-        title, page = f"{node.kind.capitalize()} {node.name}", (("map",), {"focus": node.id})
+        title = f"{node.kind.capitalize()} {node.name}"
+        page = (("map",), {"focus": node.id})
         step = f"Last error: {node.errors[0].message}" if node.errors else "See its page, and the log of its process."
         if node.problem:
             severity = Severity.PROBLEM if node.problem.state is Health.BLOCKED else Severity.WARNING

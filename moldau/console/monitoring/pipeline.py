@@ -23,7 +23,8 @@ from moldau.console.site import Site
 from moldau.security.acl import AclOperation
 
 KEY = "pipeline"
-FRESH_S, STALE_S = 1.0, 8.0
+FRESH_S = 1.0
+STALE_S = 8.0
 
 _MASKED = "The message is hidden: it may quote a record that has masked fields."
 _LOCAL = "The message is hidden, because it may quote any record. `moldau status` shows it."
@@ -102,7 +103,8 @@ class _LoginPipeline:
         may_read = all("READ" in topic.may for topic in topics) and not is_masked
         may_read &= is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
         for node in graph.nodes:
-            known, errors = observed.get(node.id, node), node.errors
+            known = observed.get(node.id, node)
+            errors = node.errors
             if node.kind in (NodeKind.GROUP, NodeKind.SERVICE):
                 errors = known.errors if may_read else tuple(without_message(error, _LOCAL) for error in known.errors)
             yield replace(node, health=known.health, errors=errors)
@@ -132,7 +134,8 @@ class _LoginPipeline:
 
         connect = sample.connect
         if connect is not None:
-            activity, may_see = {}, is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
+            activity = {}
+            may_see = is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
             for connector in connect.connectors:
                 stats = connect.activity[connector.name]
                 topics = [*connector_topics(connector.config), *stats.topics]
@@ -173,7 +176,8 @@ def _visible(sample: PipelineSample) -> PipelineSample:
 
     A process without authentication reports everything to everyone, so the cluster's ACLs are applied here.
     """
-    cluster, connect = sample.cluster, sample.connect
+    cluster = sample.cluster
+    connect = sample.connect
     if connect is not None:
         connect = replace(connect, connectors=tuple(visible_connectors(connect.connectors, cluster, sample.groups)))
     if is_authorized(cluster.operations, AclOperation.DESCRIBE):

@@ -84,7 +84,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
 
     The page's query string selects the rows with `window`, `key`, `sort` and `limit`.
     """
-    query, options = context.query, context.options
+    query = context.query
+    options = context.options
     if (masks := _table_masks(options, program, table, partial(_topic_mask, context))) is None:
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
     client = PartClient(_configured_url(options, url), context.login.connection.settings, TIMEOUT_S)
@@ -92,7 +93,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     def is_masked(column: str) -> bool:
         return masked_row({column: None}, table, masks)[column] is not None
 
-    order, may_look_up = query.get("sort", ""), not any(map(is_masked, table.keys))
+    order = query.get("sort", "")
+    may_look_up = not any(map(is_masked, table.keys))
     column = order.removeprefix("-")
     result = TableRows(
         limit=int(query["limit"] if query.get("limit") in LIMITS else LIMITS[0]),
@@ -109,7 +111,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     }
     try:
         response: _TableResponse = client.get(f"{path}?{urlencode(params)}", _TableResponse)
-        result, rows = replace(result, windows=response.windows, window=response.window_start), response.rows
+        result = replace(result, windows=response.windows, window=response.window_start)
+        rows = response.rows
         # Fetch a list, because a key has many rows with session or sliding windows.
         if result.key and "window_start" in table.times:
             of_key = params | {"key": _key_text(result.key, table), "first": result.limit}
@@ -236,7 +239,8 @@ def _reaches(path: Sequence[str], origin: ColumnOrigin) -> bool:
     """Return whether a masked field path may cover one of the fields that a column is computed from."""
     if not path:
         return bool(origin.fields)
-    name, is_wildcard = path[0].lower(), path[0] in ("*", "**")
+    name = path[0].lower()
+    is_wildcard = path[0] in ("*", "**")
     if (is_wildcard and origin.is_nested) or any(name in field.lower().split(".") for field in origin.fields):
         return True
     return (is_wildcard or name in _ENVELOPES) and _reaches(path[1:], origin)

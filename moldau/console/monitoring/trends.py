@@ -13,8 +13,10 @@ from enum import Enum
 from itertools import islice
 from statistics import linear_regression
 
-FINE_S, FINE_POINTS = 10.0, 180
-COARSE_S, COARSE_POINTS = 300.0, 288
+FINE_S = 10.0
+FINE_POINTS = 180
+COARSE_S = 300.0
+COARSE_POINTS = 288
 
 # The most series that are kept. Those with the smallest values are dropped first.
 NAMES_MAX = 2000
@@ -83,7 +85,8 @@ class TimeSeries:
 
     def change(self, column: int = 0, over_s: float = EARLIER_S, least_s: float = WINDOW_S / 2) -> float | None:
         """Return the change per second over the last `over_s`, or None if the data covers less than `least_s`."""
-        times, values = self._fine.times, self._fine.columns[column]
+        times = self._fine.times
+        values = self._fine.columns[column]
         if not times:
             return None
         recent = islice(zip(times, values, strict=True), max(0, len(times) - int(over_s / FINE_S) - 10), None)

@@ -75,7 +75,8 @@ def show_one(context: PageContext) -> Response:
     rows = {row["id"]: row for row in rows_of(snapshot, _copies(context, snapshot))}
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
-    q, everything = context.query.get("q", ""), context.query.get("all") == "1"
+    q = context.query.get("q", "")
+    everything = context.query.get("all") == "1"
     settings: list[ConfigDescription] = []
     refused = ""
     if node in snapshot.state.alive:
@@ -102,7 +103,8 @@ def _settings(brokers: BrokerPool, node: int) -> list[ConfigDescription]:
 @PAGE.post("/brokers/settings")
 def change(context: PageContext) -> Response:
     """Set a dynamic broker config, or remove it."""
-    node, name = parse_id(context.form.get("id", ""), "broker id"), context.form.get("name", "").strip()
+    node = parse_id(context.form.get("id", ""), "broker id")
+    name = context.form.get("name", "").strip()
     everywhere = context.form.get("everywhere") == "1"
     if not name:
         raise PageError("Enter the name of a setting.")

@@ -75,7 +75,8 @@ def show(context: PageContext) -> Response:
 @PAGE.get("/connectors/show")
 def show_one(context: PageContext) -> Response:
     """Show one connector: its tasks with their errors, its config and its offsets."""
-    client, name = connect(context), context.query.get("connector", "")
+    client = connect(context)
+    name = context.query.get("connector", "")
     try:
         connector = client.connector(name)
     except ConnectRejected as error:
@@ -175,7 +176,9 @@ _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {
 def act(context: PageContext) -> Response:
     """Run the form's action on a connector: pause, resume, stop, restart, reset, delete, or restart a task."""
     _require(context, AclOperation.ALTER)
-    client, name, action = connect(context), context.form.get("connector", ""), context.form.get("action", "")
+    client = connect(context)
+    name = context.form.get("connector", "")
+    action = context.form.get("action", "")
     where = context.url("connectors", "show", connector=name)
     if action == "task":
         task = parse_id(context.form.get("task", ""), "task id")
@@ -192,7 +195,9 @@ def act(context: PageContext) -> Response:
 def edit(context: PageContext) -> Response:
     """Show the config form of a connector. For a new connector, first let the user choose its class."""
     _require(context, AclOperation.ALTER)
-    client, name, plugin = connect(context), context.query.get("connector", ""), context.query.get("class", "")
+    client = connect(context)
+    name = context.query.get("connector", "")
+    plugin = context.query.get("class", "")
     if not name and not plugin:
         return context.page("connector_new.html", plugins=sorted(client.plugins(), key=lambda item: item.name))
     config = dict(client.connector(name).config) if name else {"connector.class": plugin}
@@ -226,7 +231,8 @@ def _form(
 def save(context: PageContext) -> Response:
     """Validate a connector's config on the worker and save it, or show the form again with the errors."""
     _require(context, AclOperation.ALTER)
-    client, name = connect(context), context.form.get("connector", "")
+    client = connect(context)
+    name = context.form.get("connector", "")
     before = client.connector(name).config if name else {}
     with input_errors("Further settings: "):
         config = config_of(context.form, before)

@@ -40,7 +40,8 @@ PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
 # A request stops retrying dead letters after RETRY_S seconds, or after RETRY_PROBLEMS_MAX unrecoverable jobs. The
 # second limit keeps all warnings on one page. That matters because each such job is reported only once.
-RETRY_S, RETRY_PROBLEMS_MAX = 10, 20
+RETRY_S = 10
+RETRY_PROBLEMS_MAX = 20
 
 _retrying: set[tuple[str, str]] = set()  # (cluster, group) of each running retry
 _retrying_lock = threading.Lock()
@@ -77,7 +78,8 @@ def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot]:
 def show(context: PageContext) -> Response:
     """Show one group with its lag, partitions, members and dead letters."""
     lag, snapshot = _find(context)
-    owners, in_flight = lag.group.owners, snapshot.in_flight.get(lag.group.name)
+    owners = lag.group.owners
+    in_flight = snapshot.in_flight.get(lag.group.name)
     members = Counter(key for member in lag.group.members for key in member.assignment)
     rows = [
         {
@@ -148,7 +150,8 @@ def show_chart(context: PageContext) -> Response:
 def show_reset(context: PageContext) -> Response:
     """Show the form for resetting a group's offsets, with a preview of the changes. Nothing is committed."""
     name, kind, value = (context.query.get(key, "") for key in ("group", "to", "value"))
-    steps, wrong = [], ""
+    steps = []
+    wrong = ""
     group: GroupDescription | None = None
     with context.login.brokers() as brokers:
         brokers.refresh()
@@ -193,7 +196,9 @@ def reset(context: PageContext) -> Response:
 @PAGE.post("/groups/retry")
 def retry(context: PageContext) -> Response:
     """Queue the jobs of a share group's dead letters again, as `moldau group retry` does."""
-    name, topic, connection = context.form.get("group", ""), context.form.get("topic", ""), context.login.connection
+    name = context.form.get("group", "")
+    topic = context.form.get("topic", "")
+    connection = context.login.connection
     if not name or not topic:
         raise PageError("Enter a share group and its dead-letter topic.")
 
@@ -202,7 +207,9 @@ def retry(context: PageContext) -> Response:
 
     connection = replace(connection, settings=for_librdkafka(connection.settings))
     retrier = DeadLetterRetry(connection, name, context.tenant_prefix(name), warn, dry_run=False, overwrite=False)
-    queued, lost, deadline_s = 0, 0, time.monotonic() + RETRY_S
+    queued = 0
+    lost = 0
+    deadline_s = time.monotonic() + RETRY_S
     try:
         with _only_retry(context, name), retrier, closing(retrier.run(topic)) as results:
             for result in results:
@@ -249,7 +256,8 @@ def delete(context: PageContext) -> Response:
 @PAGE.post("/groups/forget")
 def delete_topic_offsets(context: PageContext) -> Response:
     """Delete the committed offsets of a topic that the group no longer consumes."""
-    name, topic = context.form.get("group", ""), context.form.get("topic", "")
+    name = context.form.get("group", "")
+    topic = context.form.get("topic", "")
     where = context.url("groups", "show", group=name)
     with context.login.brokers() as brokers:
         group = one_group(brokers, name)

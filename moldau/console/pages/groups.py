@@ -19,7 +19,8 @@ TREND_S = 3600.0
 
 def group_row(watch: ClusterMonitor, snapshot: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
     """Return a group's table row, including the trend and sparkline of its lag."""
-    series, now_s = watch.groups.of(lag.group.name), snapshot.at_ms / 1000
+    series = watch.groups.of(lag.group.name)
+    now_s = snapshot.at_ms / 1000
     change = series.change()
     points = [(time, value) for time, value, _ in series.points(now_s - TREND_S)]
     return _sortable_row(snapshot, lag) | {
@@ -45,7 +46,8 @@ def _sortable_row(snapshot: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
 def show(context: PageContext) -> Response:
     """Show the groups that match the filters, by default with the largest lag first."""
     snapshot = context.showing(latest_snapshot(context.login))
-    q, state = context.query.get("q", ""), context.query.get("state", "")
+    q = context.query.get("q", "")
+    state = context.query.get("state", "")
     matching = (lag for name, lag in snapshot.groups.items() if q.lower() in name.lower())
     lags = [lag for lag in matching if not state or lag.group.state == state]
     watch = monitor_of(context.login)

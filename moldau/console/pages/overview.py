@@ -60,7 +60,8 @@ def show(context: PageContext) -> Response:
 
 def all_findings(context: PageContext, blocked_groups: Names = ()) -> list[HealthFinding]:
     """Return the health findings about the cluster, its connectors and its registry, the most severe first."""
-    snapshot, watch = latest_snapshot(context.login).value, monitor_of(context.login)
+    snapshot = latest_snapshot(context.login).value
+    watch = monitor_of(context.login)
     connectors, _, connect_problem = cached_connectors(context)
     away = {
         page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why

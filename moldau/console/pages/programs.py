@@ -94,7 +94,8 @@ def show_program(context: PageContext) -> Response:
 def show_table(context: PageContext) -> Response:
     """Query a stream program for the rows of one of its tables, and show them."""
     view = pipeline_view(context).value
-    node, name = _find(context, view, NodeKind.PROGRAM), context.query.get("table", "")
+    node = _find(context, view, NodeKind.PROGRAM)
+    name = context.query.get("table", "")
     parts = [part for part in view.sample.programs if part.name == node.name and part.report and part.report.steps]
     part = min(parts, key=lambda status: bool(status.problem), default=None)  # prefer an instance that responds
     plan = None if part is None else part.report
@@ -186,7 +187,8 @@ def _partitions(
     """Yield a table row with the offsets, lag and owner of each input partition of a program."""
     inputs = (key for topic in view.sample.cluster.topics if topic.name in topics for key in topic.keys)
     committed, owners = (group.committed, group.owners_of(inputs)) if group else ({}, {})
-    extents, lookups = view.sample.extents, plan.lookups if plan else ()
+    extents = view.sample.extents
+    lookups = plan.lookups if plan else ()
     for topic in view.sample.cluster.topics:
         for key in topic.keys if topic.name in topics else ():
             yield {

@@ -28,7 +28,8 @@ def show(context: PageContext) -> Response:
     """Show the running reassignments, and a proposed plan if the query asks for one. Nothing is changed."""
     snapshot, _, _ = latest_snapshot(context.login)
     moving = context.showing(context.login.cached("moves", list_reassignments))
-    plan, wrong = Plan(), ""
+    plan = Plan()
+    wrong = ""
     if context.query.get("plan"):
         try:
             plan = _planned(context)
@@ -53,7 +54,8 @@ def show(context: PageContext) -> Response:
 
 def _planned(context: PageContext) -> Plan:
     """Plan a reassignment from the query's parameters. Raise PageError or PlacementImpossible if that fails."""
-    wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
+    wanted = context.query.get("topic", "").strip()
+    text = context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
         raise PageError(f"{text[:40]!r} is not a valid replication factor.")
     layout = read_layout(context.login.connection)

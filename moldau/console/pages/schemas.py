@@ -100,7 +100,8 @@ def show_one(context: PageContext) -> Response:
 def _subject(context: PageContext, client: RegistryClient, subject: str, **more: Any) -> Response:
     """Render a subject's page for the versions in the query. `more` overrides template values."""
     versions = client.versions(subject)
-    chosen, other = context.query.get("version", ""), context.query.get("with", "")
+    chosen = context.query.get("version", "")
+    other = context.query.get("with", "")
     version = parse_id(chosen, "version") if chosen else versions[-1]
     schema = client.version(subject, version)
     before = client.version(subject, parse_id(other, "version")) if other else None
@@ -132,7 +133,9 @@ def _used_by(client: RegistryClient, subject: str, version: int) -> list[tuple[s
 def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
     """Return the subject, schema text, schema type and references in the form, or raise PageError."""
     form = context.form
-    subject, text, kind = form.get("subject", "").strip(), form.get("text", ""), form.get("kind", "AVRO")
+    subject = form.get("subject", "").strip()
+    text = form.get("text", "")
+    kind = form.get("kind", "AVRO")
     if not subject or not text.strip():
         raise PageError("A subject and a schema are needed.")
     if kind not in KINDS:
@@ -163,7 +166,8 @@ def register(context: PageContext) -> Response:
         except RegistryRejected as refused:
             if not _is_known(client, subject):
                 raise
-            verdict, is_invalid = [str(refused)], refused.status != INCOMPATIBLE
+            verdict = [str(refused)]
+            is_invalid = refused.status != INCOMPATIBLE
         if not is_invalid:
             verdict = explain_rejection(client, verdict, subject, text, kind, references)
         typed = context.form.get("references", "")
@@ -181,7 +185,8 @@ def _is_known(client: RegistryClient, subject: str) -> bool:
 @PAGE.post("/schemas/level")
 def set_level(context: PageContext) -> Response:
     """Set the compatibility level of a subject, or the global one."""
-    subject, level = context.form.get("subject", ""), context.form.get("level", "")
+    subject = context.form.get("subject", "")
+    level = context.form.get("level", "")
     if level not in LEVELS and (level or not subject):
         raise PageError(f"{level[:40]!r} is not a compatibility level.")
     with registry(context) as client:
@@ -193,7 +198,8 @@ def set_level(context: PageContext) -> Response:
 @PAGE.post("/schemas/delete")
 def delete(context: PageContext) -> Response:
     """Delete one version of a subject, or the whole subject. Records that use the schema can still be read."""
-    subject, version = context.form.get("subject", ""), context.form.get("version", "")
+    subject = context.form.get("subject", "")
+    version = context.form.get("version", "")
     with registry(context) as client:
         client.delete(subject, parse_id(version, "version") if version else None)
         left = _is_known(client, subject)

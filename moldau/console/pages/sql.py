@@ -71,10 +71,13 @@ def run(context: PageContext) -> Response:
 
 async def _events(context: PageContext, job: QueryJob) -> AsyncIterator[bytes]:
     """Run a SQL query in a child process, and yield its progress and then its outcome as JSON lines."""
-    login, progress, disconnected = context.login, QueryProgress(), threading.Event()
+    login = context.login
+    progress = QueryProgress()
+    disconnected = threading.Event()
 
     def on_progress(records: int, total: int) -> None:
-        progress.records, progress.total = records, total
+        progress.records = records
+        progress.total = total
 
     def outcome() -> QueryEvent:
         try:
@@ -100,7 +103,8 @@ async def _events(context: PageContext, job: QueryJob) -> AsyncIterator[bytes]:
 
 def _query_login(context: PageContext) -> QueryLogin:
     """Return the user's login for the query service. Logging out of the console ends that login's processes."""
-    login, programs = context.login, [address.url for address in context.options.programs]
+    login = context.login
+    programs = [address.url for address in context.options.programs]
     new = QueryLogin(login.connection, login.user, context.registry, programs)
     stored: QueryLogin = login.store.setdefault("sql", new)
     if stored is new:

@@ -19,9 +19,11 @@ KIND_TITLES = {
     NodeKind.MIRROR: "Mirror",
 }
 
-WIDTH_MIN, WIDTH_MAX = 164, 292
+WIDTH_MIN = 164
+WIDTH_MAX = 292
 PADDING = 26
-_NARROW, _WIDE = frozenset("fijlrtI.,:;-/ '"), frozenset("mwMW@%")
+_NARROW = frozenset("fijlrtI.,:;-/ '")
+_WIDE = frozenset("mwMW@%")
 
 
 def node_label(name: str) -> tuple[str, int]:

@@ -121,7 +121,8 @@ def _positions(order: Iterable[int]) -> list[int]:
 
 def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[int]) -> list[int]:
     """Return each node's layer. A node starts as far left as possible, and moves right if that shortens its edges."""
-    before, after = grouped((target, source) for source, target in edges), grouped(edges)
+    before = grouped((target, source) for source, target in edges)
+    after = grouped(edges)
     order = sorted(range(len(rank)), key=rank.__getitem__)
     layer = [0] * len(rank)
     for node in order:
@@ -152,7 +153,8 @@ def _ordered(layers: list[list[int]], left: list[list[int]], right: list[list[in
 
     Each sweep sorts the nodes by the mean position of their neighbours. The order with the fewest crossings is kept.
     """
-    best, fewest = [list(layer) for layer in layers], crossings(layers, right)
+    best = [list(layer) for layer in layers]
+    fewest = crossings(layers, right)
     position = {node: number for layer in layers for number, node in enumerate(layer)}
     for sweep in range(min(SWEEPS, SWEEP_BUDGET // max(1, sum(map(len, right))))):
         if not fewest:
@@ -164,7 +166,8 @@ def _ordered(layers: list[list[int]], left: list[list[int]], right: list[list[in
             layer[:] = [next(moved) if node in mean else node for node in layer]
             position.update((node, number) for number, node in enumerate(layer))
         if (count := crossings(layers, right)) < fewest:
-            best, fewest = [list(layer) for layer in layers], count
+            best = [list(layer) for layer in layers]
+            fewest = count
     return best
 
 

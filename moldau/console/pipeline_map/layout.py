@@ -24,7 +24,8 @@ Point = tuple[int, int]
 NODE_HEIGHT = 72
 ROW_GAP = 22
 LINE_GAP = 12  # the vertical gap between two edges that pass through a layer
-COLUMN_GAP, COLUMN_GAP_MAX = 44, 150
+COLUMN_GAP = 44
+COLUMN_GAP_MAX = 150
 MARGIN = 18
 ARROW = 10
 RETURN_OFFSET = 20  # a backward edge is drawn this much lower, so that it does not cover a forward edge
@@ -69,7 +70,8 @@ class Line:
     @property
     def arrow(self) -> str:
         """The SVG path data of the line's arrowhead."""
-        (before, _), (x, y) = self.points[-3], self.points[-1]
+        before, _ = self.points[-3]
+        x, y = self.points[-1]
         return f"M{x} {y}l{-ARROW if before < x else ARROW} -{ARROW // 2}v{ARROW}z"
 
 
@@ -164,7 +166,8 @@ def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str,
 
     If many nodes have the same neighbours, they share one block. Every other node gets its own block.
     """
-    before, after = grouped((target, source) for source, target in edges), grouped(edges)
+    before = grouped((target, source) for source, target in edges)
+    after = grouped(edges)
     alike = grouped(((tuple(before[node]), tuple(after[node])), node) for node in sorted(nodes))
     blocks = []
     for members in alike.values():
@@ -273,7 +276,8 @@ def _place(layer: Sequence[int], wanted: Sequence[float], extents: Sequence[_Ext
     runs: list[tuple[float, float, int]] = []  # (weighted sum, weight, count) of each run of touching nodes
     for node, target, offset in zip(layer, wanted, offsets, strict=True):
         weight = 1.0 if extents[node].above else WAYPOINT_WEIGHT
-        total, count = (target - offset) * weight, 1
+        total = (target - offset) * weight
+        count = 1
         while runs and runs[-1][0] / runs[-1][1] > total / weight:
             last = runs.pop()
             total, weight, count = total + last[0], weight + last[1], count + last[2]

@@ -73,7 +73,8 @@ class NodeCard:
     @property
     def status(self) -> str:
         """The node's most important status in a word or two, or an empty string if all is well."""
-        count, state = self.node.error_count, self.node.state
+        count = self.node.error_count
+        state = self.node.state
         if self.node.shown_state == Health.BLOCKED:
             return Health.BLOCKED
         if self.node.is_waiting and state not in DOWN_STATES:

@@ -122,7 +122,8 @@ class DisplayDecoder:
         names: SchemaNames | None = None,
     ) -> None:
         self._names = names
-        self._key_format, self._value_format = FORMATS.get(key_format), FORMATS.get(value_format)
+        self._key_format = FORMATS.get(key_format)
+        self._value_format = FORMATS.get(value_format)
         self._topic = topic
         self._mask = mask
         self._decode = decode
@@ -203,7 +204,9 @@ class DisplayDecoder:
         known = None if self._decode is None else self._decode(data, headers, is_key)
         if known is None:
             return None
-        value, kind, schema = known.value, _SCHEMA_FORMATS.get(known.kind, "json"), str(known.schema_id)
+        value = known.value
+        kind = _SCHEMA_FORMATS.get(known.kind, "json")
+        schema = str(known.schema_id)
         if known.problem:
             return plain(data)._replace(schema=schema, problem=known.problem)
         return DisplayContent(kind, value, json_text(value), data, schema, is_decoded=True, warning=known.warning)

@@ -185,7 +185,8 @@ _FUNCTIONS: dict[str, Callable[[Any], Any]] = {
 class _FilterCompiler(ExpressionCompiler):
     example = 'value.status == "failed" and partition == 3'
     depth_max = STEPS_MAX
-    functions, operators = {name: (1, _on_readings(_guarded(call))) for name, call in _FUNCTIONS.items()}, _OPERATORS
+    functions = {name: (1, _on_readings(_guarded(call))) for name, call in _FUNCTIONS.items()}
+    operators = _OPERATORS
 
     def _value(self, node: ast.expr) -> Expression:
         """Compile one syntax node of a filter, handling record fields, subscripts and exact numbers."""

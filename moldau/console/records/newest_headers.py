@@ -24,7 +24,8 @@ def newest_headers(context: PageContext, topic: str) -> Iterator[tuple[str, byte
     unreadable = (*UNKNOWN_TOPIC, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     with suppress_codes(KafkaError, *unreadable), bulk_reader(context, read_committed=False) as reader:
         keys = [(topic, partition) for partition in range(reader.partitions(topic))]
-        starts, ends = reader.offsets(keys, EARLIEST), reader.offsets(keys, LATEST)
+        starts = reader.offsets(keys, EARLIEST)
+        ends = reader.offsets(keys, LATEST)
         reader.seek(positions := {key: max(starts[key], ends[key] - _OFFSETS) for key in keys})
         while any(positions[key] < ends[key] for key in keys):
             if time.monotonic() > deadline_s:

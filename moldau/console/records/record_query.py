@@ -99,7 +99,8 @@ def bulk_reader(context: PageContext, *, live: bool = False, read_committed: boo
 
 def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
     """Create a record search that uses the schema registry, the masking rules and the request's formats."""
-    topic, view = asked.topic, parse_view(context.lists)
+    topic = asked.topic
+    view = parse_view(context.lists)
     mask = context.mask_of(topic)
     decode = _decode(context, topic, reader)
     names = SchemaNames(context.login.store["decoder's registry"], topic) if decode else None

@@ -24,7 +24,11 @@ from moldau.console.records.filter_expressions import FilterVariables, Readings
 
 Key = tuple[str, int]
 
-NEWEST, OLDEST, OFFSET, TIME, LIVE = "newest", "oldest", "offset", "time", "live"
+NEWEST = "newest"
+OLDEST = "oldest"
+OFFSET = "offset"
+TIME = "time"
+LIVE = "live"
 MORE = "there may be more"
 
 ROWS_PER_S = 50
@@ -154,7 +158,8 @@ class RecordSearch:
         for matches, finished in self._scan(starts, ends, self.wanted.limit):
             matches.sort(key=_age)
             room = self.wanted.limit - sent
-            rows, left = matches[:room], matches[room:]
+            rows = matches[:room]
+            left = matches[room:]
             sent += len(rows)
             if rows:
                 yield SearchRows(rows)
@@ -195,7 +200,8 @@ class RecordSearch:
 
         Offset ranges of growing size are read. A match is yielded once no unread record can be newer.
         """
-        first, ends = self.reader.offsets(keys, EARLIEST), self.reader.offsets(keys, LATEST)
+        first = self.reader.offsets(keys, EARLIEST)
+        ends = self.reader.offsets(keys, LATEST)
         if self.wanted.after is not None:
             ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
         total = sum(max(0, ends[key] - first[key]) for key in keys)
@@ -263,7 +269,8 @@ class RecordSearch:
         matches: list[DisplayRecord] = []
         held = 0
         of_key = dict.fromkeys(left, 0)
-        self._reached, self._oldest = dict(starts), {}
+        self._reached = dict(starts)
+        self._oldest = {}
         due_s = self.now_s() + STEP_S
         while left:
             for part in self._read(WAIT_S):
@@ -293,7 +300,9 @@ class RecordSearch:
                 return
             if left and (held > HELD_BYTES or self.now_s() >= due_s):
                 yield matches, ""
-                matches, held, due_s = [], 0, self.now_s() + STEP_S
+                matches = []
+                held = 0
+                due_s = self.now_s() + STEP_S
         yield matches, _ALL
 
     def _read(self, wait_s: float) -> list[FetchedPartition]:
@@ -413,7 +422,8 @@ class RecordSearch:
         # Start with the partitions that have the fewest records. If they do not use their whole share of `room`, the
         # rest goes to the busier partitions.
         for index, part in enumerate(sorted(parts, key=lambda fetched: sum(batch.count for batch in fetched.batches))):
-            key, shares = (part.topic, part.partition), len(parts) - index
+            key = (part.topic, part.partition)
+            shares = len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)
             looks = looked + -(-(TAIL_READ_MAX - looked) // shares)
             for batch in reversed(part.batches):

@@ -30,7 +30,8 @@ class SchemaNames:
     def __init__(self, registry: RegistryClient, topic: str) -> None:
         self._registry = registry
         self._topic = topic
-        self._key_paths, self._value_paths = FieldPaths(f"{topic}-key"), FieldPaths(f"{topic}-value")
+        self._key_paths = FieldPaths(f"{topic}-key")
+        self._value_paths = FieldPaths(f"{topic}-value")
         self._schemas: dict[tuple[int | str, str, FieldPaths], ParsedSchema] = {}
         self._retry_at_s = 0.0
 

@@ -19,7 +19,8 @@ class DiffLine(NamedTuple):
 
 def differences(before: str, after: str) -> list[DiffLine]:
     """Return the changed lines between two texts, with some context. Equal texts give an empty list."""
-    old, new = before.splitlines()[:LINES_MAX], after.splitlines()[:LINES_MAX]
+    old = before.splitlines()[:LINES_MAX]
+    new = after.splitlines()[:LINES_MAX]
     lines = []
     for line in list(difflib.unified_diff(old, new, n=CONTEXT, lineterm=""))[2:]:
         kind = {"+": "added", "-": "removed", "@": "place"}.get(line[:1], "")

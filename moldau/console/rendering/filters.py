@@ -7,7 +7,9 @@ from datetime import UTC, datetime
 from moldau.core.base.quantities import size_text
 
 NONE = "\u2013"
-_MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_MINUTE = 60
+_HOUR = 3600
+_DAY = 86400
 # These characters are shown unchanged, although `str.isprintable` rejects them: no-break spaces, wide spaces, and the
 # zero-width joiners that some scripts and emoji need.
 _ORDINARY = frozenset("\u00a0\u202f\u3000\u200c\u200d") | {chr(code) for code in range(0x2000, 0x200B)}

@@ -90,7 +90,8 @@ def _lines(tokens: list[tuple[str | None, str]]) -> Iterator[tuple[str, str | No
     while index < len(tokens):
         name = ""
         if texts[index + 1] == ":":
-            name, index = texts[index], index + 2
+            name = texts[index]
+            index = index + 2
         kind, token = tokens[index]
         if token + texts[index + 1] in ("[]", "{}"):
             index += 1

@@ -41,7 +41,8 @@ def paginate(
     order = query.get("sort", default)
     column = order.removeprefix("-")
     if column not in columns:
-        order, column = default, default.removeprefix("-")
+        order = default
+        column = default.removeprefix("-")
     known = [row for row in rows if row[column] is not None]
     unknown = [row for row in rows if row[column] is None]  # these come last in either sort direction
     ordered = sorted(known, key=lambda row: row[column], reverse=order.startswith("-")) + unknown

@@ -24,7 +24,9 @@ def displayed(result: Result) -> QueryResult:
         ResultColumn(plain(name), plain(sql_type), bool(_NUMBER.fullmatch(sql_type)))
         for name, sql_type in zip(result.columns, result.types, strict=True)
     ]
-    rows, characters, longest = [], 0, 0
+    rows = []
+    characters = 0
+    longest = 0
     for texts in _texts(result):
         row = [None if text is None else _cell(text) for text in texts]
         characters += sum(len(cell or "") + _CELL_OVERHEAD for cell in row)

@@ -51,7 +51,8 @@ def union(ranges: Iterable[range]) -> Ranges:
 
 def complement(ranges: Ranges) -> Ranges:
     """Return the ranges of all code points that are not in `ranges`."""
-    starts, stops = [0, *(part.stop for part in ranges)], [*(part.start for part in ranges), _END]
+    starts = [0, *(part.stop for part in ranges)]
+    stops = [*(part.start for part in ranges), _END]
     return list(filter(None, map(range, starts, stops)))
 
 
@@ -98,7 +99,8 @@ def _category(name: str) -> Ranges:
 @cache
 def _categories() -> dict[str, Ranges]:
     """Return the code point ranges of every Unicode general category."""
-    categories, start = defaultdict(list), 0
+    categories = defaultdict(list)
+    start = 0
     for name, same in groupby(map(unicodedata.category, map(chr, range(_END)))):
         stop = start + len(list(same))
         categories[name].append(range(start, stop))

@@ -77,7 +77,8 @@ class ConfigProviders:
         if class_name == f"{PACKAGE}DirectoryConfigProvider":
             if self._strict and (not key or Path(key).name != key):
                 raise ConfigError(f"{key!r} is not the name of a file in {path}")
-            file, decode = Path(path, key), decode_text if self._strict else decode_properties
+            file = Path(path, key)
+            decode = decode_text if self._strict else decode_properties
             # The line ending that an editor or `echo` adds is not part of a password.
             return _read(file, allowed, lambda data: decode(data, str(file)).rstrip("\r\n"))
         if class_name == f"{PACKAGE}EnvVarConfigProvider":

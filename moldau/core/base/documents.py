@@ -56,7 +56,8 @@ def load_toml(text: str) -> dict[str, Any]:
 
 def _check_limits(document: object, values_max: int) -> None:
     """Raise ValueError if a parsed document is too deep, has too many values, or contains a huge integer."""
-    count, level = 0, [document]
+    count = 0
+    level = [document]
     for _ in range(DEPTH_MAX + 1):
         following: list[object] = []
         for value in level:

@@ -103,7 +103,8 @@ class ThreadExecutor:
         """Run queued work on a pool thread, and wake the loop for each result."""
         while (item := self._queue.get()) is not None:
             work, done = item
-            result, failure = None, None
+            result = None
+            failure = None
             try:
                 result = work()
             except BaseException as error:  # noqa: BLE001 - passed to `done`, so that the thread keeps running

@@ -391,7 +391,8 @@ def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
     view = memoryview(content)
     while view:
         written = files.pwrite(handle, view, position)
-        view, position = view[written:], position + written
+        view = view[written:]
+        position = position + written
     return position
 
 

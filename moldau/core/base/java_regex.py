@@ -130,7 +130,8 @@ class _Translation:
 
     def _special(self, sign: str) -> str:
         """Translate a dot, an anchor or a line break."""
-        is_unix, is_multiline = "d" in self._flags, "m" in self._flags
+        is_unix = "d" in self._flags
+        is_multiline = "m" in self._flags
         ends = r"\n" if is_unix else r"\n\r\x85\u2028\u2029"
         outside_crlf = "" if is_unix else r"(?!(?<=\r)\n)"
         last_end = r"(?=\n?\Z)" if is_unix else rf"(?=(?:\r\n|[{ends}])?\Z){outside_crlf}"
@@ -149,7 +150,8 @@ class _Translation:
 
     def _group(self) -> str:
         """Translate a group whose opening parenthesis has been read."""
-        outer_flags, opening = self._flags, "("
+        outer_flags = self._flags
+        opening = "("
         if flags := self._take(r"\?([idmsuxU]*)(?:-([idmsuxU]*))?:"):
             self._switch(flags)
             opening = "(?:"

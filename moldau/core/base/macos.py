@@ -46,6 +46,7 @@ def process_disk_bytes() -> tuple[int, int] | None:
 def _sysctl(name: bytes) -> bytes:
     if not hasattr(_libc, "sysctlbyname"):
         return b""
-    value, size = ctypes.create_string_buffer(_SYSCTL_BYTES_MAX), ctypes.c_size_t(_SYSCTL_BYTES_MAX)
+    value = ctypes.create_string_buffer(_SYSCTL_BYTES_MAX)
+    size = ctypes.c_size_t(_SYSCTL_BYTES_MAX)
     failed = _libc.sysctlbyname(name, value, ctypes.pointer(size), None, ctypes.c_size_t(0))
     return b"" if failed else value.raw[: size.value]

@@ -27,4 +27,5 @@ class PeerContact:
         `BURST_MS` count as one.
         """
         if now_ms - self._read_ms >= BURST_MS:
-            self.proven_ms, self._read_ms = self._read_ms, now_ms
+            self.proven_ms = self._read_ms
+            self._read_ms = now_ms

@@ -66,7 +66,8 @@ class Pending(Generic[T]):
             return
         self.done = True
         self._listener = None
-        hook, self.on_abandoned = self.on_abandoned, None
+        hook = self.on_abandoned
+        self.on_abandoned = None
         if hook is not None:
             hook()
 

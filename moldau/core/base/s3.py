@@ -68,9 +68,11 @@ def failure_of(error: Exception) -> Failure:
     code = message = ""
     # Keep only the code and the message, because the rest of the response can contain the session token.
     if match := _CODE.search(text):
-        code, message = match[1], match[2] or ""
+        code = match[1]
+        message = match[2] or ""
     elif match := _KEY_CODE.search(text):
-        code, message = match[2], match[1]
+        code = match[2]
+        message = match[1]
     elif "error sending request" in text and (cause := _CAUSE.search(details)):
         text += f": {cause[1]}"
     reason = f"{code}: {message}" if message else code or _LOGIN.sub("", _DURATION.sub("", " ".join(text.split())))

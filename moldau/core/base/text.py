@@ -76,7 +76,8 @@ class LineSplitter:
 
     def end(self) -> list[bytes]:
         """Finish the input and return the remaining lines, including a last line without a line ending."""
-        left, self._head = self._head or b"", None
+        left = self._head or b""
+        self._head = None
         lines = self._split(self._decoded(self._begin(left), final=True))
         if self._rest_bytes:
             lines.append(self._joined(b"").removesuffix(b"\r"))
@@ -130,7 +131,8 @@ class LineSplitter:
     def _joined(self, last: bytes) -> bytes:
         """Return the buffered pieces followed by `last`, and empty the buffer."""
         whole = b"".join((*self._rest, last)) if self._rest else last
-        self._rest, self._rest_bytes = [], 0
+        self._rest = []
+        self._rest_bytes = 0
         return whole
 
 

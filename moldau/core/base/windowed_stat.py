@@ -12,7 +12,8 @@ class WindowedStat:
 
     def __init__(self) -> None:
         self._window = 0  # number of the current window
-        self._count, self._sum = 0, 0.0
+        self._count = 0
+        self._sum = 0.0
         self._before = (0, 0.0)  # the count and sum of the previous window
 
     def add(self, value: float, now_ms: int) -> None:
@@ -37,4 +38,6 @@ class WindowedStat:
         window = now_ms // WINDOW_MS
         if window != self._window:
             self._before = (self._count, self._sum) if window == self._window + 1 else (0, 0.0)
-            self._window, self._count, self._sum = window, 0, 0.0
+            self._window = window
+            self._count = 0
+            self._sum = 0.0

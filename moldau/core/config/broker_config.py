@@ -9,12 +9,15 @@ from typing import NamedTuple
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, KIB, LONG_MAX, MIB, PER_BROKER, int32_option, option
 
-BROKER, CONTROLLER = "broker", "controller"
+BROKER = "broker"
+CONTROLLER = "controller"
 PLAINTEXT = "PLAINTEXT"
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 DEFAULT_LISTENER = "PLAINTEXT://127.0.0.1:9092"
 WILDCARDS = ("", "0.0.0.0", "::")  # hosts that mean "listen on every address"
-SSL, SASL_PLAINTEXT, SASL_SSL = "SSL", "SASL_PLAINTEXT", "SASL_SSL"
+SSL = "SSL"
+SASL_PLAINTEXT = "SASL_PLAINTEXT"
+SASL_SSL = "SASL_SSL"
 _PROTOCOLS = (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL)  # indexed by Kafka's protocol id
 _DEFAULT_PROTOCOL_MAP = tuple(f"{name}:{name}" for name in _PROTOCOLS)
 

@@ -24,9 +24,11 @@ from moldau.core.config.broker_config import (
 )
 from moldau.core.metadata.brokers.departed_brokers import DEPARTED, DIRECTORIES, LEAVE_REQUESTED, MAX_ID
 
-VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+VOTERS = "controller.quorum.voters"
+BOOTSTRAP = "controller.quorum.bootstrap.servers"
 REJOIN = "moldau.rejoin.enable"
-MIRROR_KEY, MIRROR_KEY_DIR = "moldau.mirror.secret.key", "moldau.mirror.key.dir"
+MIRROR_KEY = "moldau.mirror.secret.key"
+MIRROR_KEY_DIR = "moldau.mirror.key.dir"
 MIRROR_AWS = "moldau.mirror.aws.credentials.enable"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 

@@ -22,7 +22,8 @@ from typing import NamedTuple
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 
-KAFKA_PREFIX, MOLDAU_PREFIX = "KAFKA_", "MOLDAU_"
+KAFKA_PREFIX = "KAFKA_"
+MOLDAU_PREFIX = "MOLDAU_"
 
 # Read by the command line or by tests; not settings of a broker.
 NOT_SETTINGS = frozenset(

@@ -96,7 +96,8 @@ class SaslSettings:
 def listener_options(keys: Iterable[str]) -> dict[str, Option]:
     """Return the definition of each key that is a supported per-listener TLS or SASL setting."""
     options: dict[str, Option] = {}
-    rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, table(oauth_config.OAuthConfig)
+    rows = {**table(SaslConfig), **table(TlsConfig)}
+    bearer_rows = table(oauth_config.OAuthConfig)
     for key in keys:
         if not key.startswith(LISTENER_PREFIX):
             continue

@@ -99,7 +99,8 @@ def load(
                 problems.append(f"{given.source}: {error}")
             else:
                 if key in options:
-                    values[key], sources[key] = given.text, given.source
+                    values[key] = given.text
+                    sources[key] = given.source
     if problems:
         raise ConfigError("\n".join(problems))
     return LoadedSettings(values, warnings, sources)
@@ -214,7 +215,8 @@ def _unknown_key_warnings(options: Mapping[str, Option], key: str, given: RawSet
         return [f"{given.source}: {key} is a Kafka setting that has no effect: {kafka_keys.no_effect_reason(key)}"]
     from moldau.core.config.node_config import misplaced_setting_hint
 
-    close, home = kafka_keys.closest_setting(options, key), misplaced_setting_hint(key)
+    close = kafka_keys.closest_setting(options, key)
+    home = misplaced_setting_hint(key)
     if close is None and given.of_kafka and not key.startswith("moldau."):
         return [f"{given.source}: {key} has no effect: {home or 'neither Kafka nor Moldau has such a setting'}"]
     if home is not None:

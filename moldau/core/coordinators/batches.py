@@ -119,7 +119,9 @@ def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
             count += 1
             if position - begin >= PIECE_BYTES:
                 yield _with_records(header, data[begin:position], count)
-                begin, left, count = position, left - count, 0
+                begin = position
+                left = left - count
+                count = 0
     if left:
         yield _with_records(header, data[begin:], left)
 
@@ -127,17 +129,20 @@ def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
 def _with_records(header: BatchHeader, records: bytes, count: int) -> bytes:
     """Return a batch of `count` encoded records, with the header's length and count adjusted."""
     fields = list(header)
-    fields[LENGTH], fields[RECORD_COUNT] = HEADER_SIZE - LENGTH_FROM + len(records), count
+    fields[LENGTH] = HEADER_SIZE - LENGTH_FROM + len(records)
+    fields[RECORD_COUNT] = count
     return HEADER.pack(*fields) + records
 
 
 def read(data: bytes) -> CoordinatorBatch:
     """Decode a stored batch of any kind. Raise CorruptData if it is damaged."""
     batch = RecordBatch(data)
-    position, end = HEADER_SIZE, batch.size
+    position = HEADER_SIZE
+    end = batch.size
     if batch.codec:
         data = decompress(batch.codec, data[HEADER_SIZE:end], MAX_DECOMPRESSED)
-        position, end = 0, len(data)
+        position = 0
+        end = len(data)
     try:
         pairs = _read_pairs(data, position, end, batch.count)
     except IndexError:

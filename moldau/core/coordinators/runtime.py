@@ -268,7 +268,8 @@ class CoordinatorRuntime(Generic[S]):
 
     def _begin_to_load(self, slot: _ShardSlot[S]) -> None:
         """Start loading a shard. Loading is deferred if other shards have used up this loop iteration's budget."""
-        slot.loading, slot.batches = self._make_shard(), None
+        slot.loading = self._make_shard()
+        slot.batches = None
         slot.records, slot.began_ms = 0, self._clock.monotonic_ms()
         if not self._turn_is_due:
             self._begin_turn()
@@ -317,20 +318,24 @@ class CoordinatorRuntime(Generic[S]):
                 self._left = 0
             if self._left <= 0:
                 return
-        slot.loading, slot.batches, slot.shard = None, None, shard
+        slot.loading = None
+        slot.batches = None
+        slot.shard = shard
         now = self._now()
         if slot.records:
             spent_ms = now.monotonic_ms - slot.began_ms
             log.info("%s %d loaded: %d records in %d ms", self._name, slot.index, slot.records, spent_ms)
         self._apply_result(slot, shard.loaded(now), now)
-        postponed, slot.postponed = slot.postponed, []
+        postponed = slot.postponed
+        slot.postponed = []
         for decide in postponed:
             self.run(slot.index, decide)
 
     def _retry(self, slot: _ShardSlot[S], reason: str) -> None:
         """Log that a coordinator shard failed to load, and schedule another attempt."""
         log.error("%s %d cannot be loaded, trying again: %s", self._name, slot.index, reason)
-        slot.loading, slot.batches = None, None
+        slot.loading = None
+        slot.batches = None
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
 
     def _drop_lost_waits(self, slot: _ShardSlot[S]) -> None:
@@ -341,8 +346,10 @@ class CoordinatorRuntime(Generic[S]):
 
     def _unload(self, slot: _ShardSlot[S]) -> None:
         """Discard a shard, and fail its waiting requests with NOT_COORDINATOR."""
-        shard, slot.shard = slot.shard, None
-        slot.loading, slot.batches = None, None
+        shard = slot.shard
+        slot.shard = None
+        slot.loading = None
+        slot.batches = None
         if shard is not None:
             for waiter in shard.unload():
                 waiter.complete(ErrorCode.NOT_COORDINATOR)
@@ -361,7 +368,8 @@ class CoordinatorRuntime(Generic[S]):
 
         Loading takes one slice per iteration of the event loop. Operations that would write fail.
         """
-        left, until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
+        left = LOAD_SLICE_BYTES
+        until_ms = self._clock.monotonic_ms() + LOAD_SLICE_MS
         try:
             for batch in committed.batches:
                 committed.shard.load(batch)
@@ -372,7 +380,8 @@ class CoordinatorRuntime(Generic[S]):
         except (MoldauError, OSError) as error:
             log.error("%s %d cannot be read: %s", self._name, slot.index, error)
             slot.committed = None
-        asked, committed.asked = committed.asked, []
+        asked = committed.asked
+        committed.asked = []
         for decide in asked:
             decision = decide(committed.shard, self._now())
             writes = decision.batch is not None or bool(decision.records)
@@ -447,7 +456,8 @@ class CoordinatorRuntime(Generic[S]):
         """
         if slot.shard is None:
             return  # an earlier failure has already unloaded the shard
-        now_ms, before_ms = self._clock.monotonic_ms(), slot.failed_ms
+        now_ms = self._clock.monotonic_ms()
+        before_ms = slot.failed_ms
         slot.failed_ms = now_ms
         log.warning("%s %d: the log failed (%s), loading again", self._name, slot.index, error.name)
         fails_again = before_ms is not None and now_ms - before_ms < 2 * LOAD_RETRY_MS
@@ -458,7 +468,8 @@ class CoordinatorRuntime(Generic[S]):
         """Send the replies that waited for a commit, unless they were already sent."""
         if not wait.done:
             wait.done = True
-            replies, wait.replies = wait.replies, []
+            replies = wait.replies
+            wait.replies = []
             self._reply_all(replies, error)
 
     @staticmethod

@@ -20,7 +20,8 @@ from moldau.security.tenants.tenant import Tenant
 
 # The pause between two deletion attempts. It doubles while there is nothing to delete. That state can last
 # indefinitely, because an interrupted `moldau tenant delete` leaves the tenant marked for deletion.
-PAUSE_MIN_MS, PAUSE_MAX_MS = 50, 3000
+PAUSE_MIN_MS = 50
+PAUSE_MAX_MS = 3000
 GROUPS_AT_ONCE = 200
 
 
@@ -49,7 +50,8 @@ class TenantPurge:
         if tenants is not self._tenants:
             self._tenants = tenants
             self._prefixes = tuple(tenant.prefix for tenant in tenants.values() if tenant.deleting)
-            self._pause_ms, self._due_ms = PAUSE_MIN_MS, 0
+            self._pause_ms = PAUSE_MIN_MS
+            self._due_ms = 0
 
     def tick(self, now_ms: int) -> None:
         """Try again to delete the tenants' transactional ids and groups, if the next attempt is due."""

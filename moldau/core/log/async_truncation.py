@@ -77,7 +77,8 @@ class AsyncTruncation:
     def finish(self) -> None:
         """End the truncation now. Cancel it during the scan; after the scan, complete it, which blocks."""
         with self._lock:
-            over, self._over = self._over, True
+            over = self._over
+            self._over = True
         if over:
             return
         log = self._log
@@ -139,7 +140,8 @@ class AsyncTruncation:
 
         Raise OSError or CorruptData if the log cannot be read.
         """
-        log, end = self._log, self._offset
+        log = self._log
+        end = self._offset
         producers = ProducerStateManager()
         known = _newest_snapshot(log, end)
         if known is not None:
@@ -159,7 +161,8 @@ class AsyncTruncation:
                 # transactions.
                 scratch = LogSegment(log.files, log.directory, segment.base_offset)
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
-                seen, seen_to = 0, begin
+                seen = 0
+                seen_to = begin
                 for position, size, header in scan:
                     producers.enter_epoch(header[LEADER_EPOCH])
                     if header[PRODUCER_ID] >= 0:
@@ -167,7 +170,8 @@ class AsyncTruncation:
                         transactions.replay_batch(producers, scratch, header, content)
                     seen += 1
                     if seen >= SLICE_BATCHES or position - seen_to >= SLICE_BYTES:
-                        seen, seen_to = 0, position
+                        seen = 0
+                        seen_to = position
                         yield None
             finally:
                 file.release()

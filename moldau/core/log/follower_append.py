@@ -24,7 +24,8 @@ def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> 
     Batches before the invalid batch stay appended, and a partial last batch is ignored. `leader_epoch` is the epoch of
     the Fetch request. Batches of a later epoch may conflict with this log, so they are skipped and fetched again.
     """
-    position, end = 0, len(records)
+    position = 0
+    end = len(records)
     while end - position >= HEADER_SIZE:
         header: BatchHeader = HEADER.unpack_from(records, position)
         base, length, epoch, magic, crc, _, delta, _, _, _, _, _, _ = header

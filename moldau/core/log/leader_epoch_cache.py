@@ -9,7 +9,8 @@ from bisect import bisect_right
 from operator import itemgetter
 
 UNDEFINED = -1
-_EPOCH, _START = itemgetter(0), itemgetter(1)
+_EPOCH = itemgetter(0)
+_START = itemgetter(1)
 
 
 class LeaderEpochCache:

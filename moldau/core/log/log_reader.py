@@ -113,7 +113,8 @@ class LogReader:
 
     def resolve_gaps(self, *, compacted: bool) -> None:
         """Count the offset gaps found at startup as missing records, unless the topic is compacted. This blocks."""
-        gaps, self.gaps = self.gaps, ()
+        gaps = self.gaps
+        self.gaps = ()
         for start, end in () if compacted else gaps:
             self.mark_missing(missing_records(DamageKind.GAP, start, end))
 
@@ -192,7 +193,8 @@ class LogReader:
         while position >= (limit := end if segment is last else segment.size):
             if segment is last:
                 return None
-            segment, position = self._following(segment), 0
+            segment = self._following(segment)
+            position = 0
         file = segment.file or self.opened(segment)
         length = limit - position
         if length > max_bytes:
@@ -228,7 +230,8 @@ class LogReader:
             # Start verifying at the preceding index entry. The search for `offset` skipped the batches in between, and
             # a corrupt offset in one of them could hide records.
             entry = segment.offsets.floor(offset)
-            start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
+            start = min(start, entry[1] if entry is not None else 0)
+            next_offset = segment.base_offset
         last = segment is self.segments[-1]
         limit = self.end_offset if last else self._following(segment).base_offset
         piece.unverified = UnverifiedRange(proof, segment.path(), start, end, next_offset, limit)
@@ -310,7 +313,8 @@ class LogReader:
 
     def mark_synced(self, offset: int, place: LogPosition) -> None:
         """Note that the log is synced up to an offset. `place` is the file position of that offset."""
-        self.synced_offset, self.synced_at = offset, place
+        self.synced_offset = offset
+        self.synced_at = place
 
     def _relocate(self, directory: str) -> None:
         """Point all segments at a complete, synced copy of the log in `directory`."""
@@ -334,7 +338,8 @@ class LogReader:
             gone.append(self.segments.pop(0))
         first = self.segments[0]
         if self.synced_offset < first.base_offset:
-            self.synced_offset, self.synced_at = first.base_offset, (first, 0)
+            self.synced_offset = first.base_offset
+            self.synced_at = (first, 0)
         if self.written_at[0] in gone:
             self.written_at = (first, 0)
         if self.synced_at[0] in gone:

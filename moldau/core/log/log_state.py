@@ -45,7 +45,8 @@ class WriteState:
         """Count a completed write, and return whether a segment was rolled since the previous write."""
         self.size += size
         self.batches += batches
-        rolled, self._rolled = self._rolled, False
+        rolled = self._rolled
+        self._rolled = False
         return rolled
 
 
@@ -113,7 +114,10 @@ class CheckpointState:
 
     def clear(self) -> None:
         """Reset the state before the log is reloaded. Earlier calls of `block` stay in effect."""
-        self.unindexed, self.captured, self.snapshots, self.snapshot_offsets = {}, (), (), {}
+        self.unindexed = {}
+        self.captured = ()
+        self.snapshots = ()
+        self.snapshot_offsets = {}
 
 
 @dataclass(slots=True)

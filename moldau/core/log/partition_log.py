@@ -337,7 +337,8 @@ class PartitionLog(LogReader):
 
     def take_unsynced(self) -> dict[LogSegment, None]:
         """Return the unsynced segments and forget them. The caller must sync them."""
-        segments, self.unsynced = self.unsynced, {}
+        segments = self.unsynced
+        self.unsynced = {}
         return segments
 
     def mark_unsynced(self) -> None:
@@ -471,7 +472,8 @@ class PartitionLog(LogReader):
     def append_marker(self, marker: bytes, leader_epoch: int) -> Refusal | None:
         """Append a transaction marker without validation, even if the topic is a read-only mirror."""
         _, length, _, magic, crc, *_ = _unpack_header(marker)
-        head, tail = _pack_head(self.end_offset, length, leader_epoch, magic, crc), marker[CRC_FROM:]
+        head = _pack_head(self.end_offset, length, leader_epoch, magic, crc)
+        tail = marker[CRC_FROM:]
         return self.append_checked(_unpack_header(head + tail), head, tail)
 
     def enter_epoch(self, leader_epoch: int) -> None:
@@ -701,7 +703,8 @@ class PartitionLog(LogReader):
 
     def _index(self, position: int, last_offset: int, max_timestamp: int) -> None:
         """Add index entries for the batch at `position` if they are due, and check the index and buffer limits."""
-        segment, config = self._active, self.config
+        segment = self._active
+        config = self.config
         if position == 0:
             segment.first_timestamp = max_timestamp
             self._time_limit = timestamp_validator.BELOW_ALL
@@ -792,8 +795,10 @@ class PartitionLog(LogReader):
         Return the number of batches written, or 0 if the caller must use the slow path. After an OSError, the caller
         must roll back the buffer.
         """
-        segment, gather = self._active, self._buffered
-        file, pieces = segment.file, len(gather)
+        segment = self._active
+        gather = self._buffered
+        file = segment.file
+        pieces = len(gather)
         if file is None or self._parts or pieces > IOV_MAX:
             return 0
         size = self._position - self._buffered_start
@@ -825,12 +830,14 @@ class PartitionLog(LogReader):
         size = self._position - self._buffered_start
         self._parts.append(SegmentWrite(self._active, self._buffered_start, self._buffered, size))
         run = PendingWrite(self.source(), self._parts, self.end_offset, self._mark, self.producers.take_undo())
-        self._buffered, self._parts = [], []
+        self._buffered = []
+        self._parts = []
         return run
 
     def write_completed(self, run: PendingWrite) -> None:
         """Update the log after `run` was written."""
-        self.topic_id_written, self.file_pending = True, False
+        self.topic_id_written = True
+        self.file_pending = False
         self.writer.remember(None)
         for part in run.parts:
             segment = part.segment
@@ -851,7 +858,8 @@ class PartitionLog(LogReader):
         """
         self.file_pending = False
         self.producers.roll_back(run.undo + self.producers.take_undo())
-        self._buffered, self._parts = [], []
+        self._buffered = []
+        self._parts = []
         written = self.written_offset
         while self.segments[-1].base_offset > written:
             self.segments.pop().close()
@@ -913,7 +921,8 @@ class PartitionLog(LogReader):
         """Reject all further appends and drop the buffer, because the disk has failed."""
         self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         self.offline = True
-        self._buffered, self._parts = [], []
+        self._buffered = []
+        self._parts = []
         self.writes.end()
         self.writes.release()
 
@@ -922,7 +931,8 @@ class PartitionLog(LogReader):
         self._refusal = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.deleted = self.offline = True
         self.fencing.fence()
-        self._buffered, self._parts = [], []
+        self._buffered = []
+        self._parts = []
         self.unsynced.clear()
         if self.writes.in_flight is None:
             self.close()  # if a write is running, the log is closed after that write

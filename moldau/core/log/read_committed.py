@@ -106,7 +106,8 @@ class _OutcomeCheck:
         """
         if self._batch_check is not None:
             self._batch_check.check(files, handle)
-        outcomes, path = self._proof.outcomes, self._segments[0].path()
+        outcomes = self._proof.outcomes
+        path = self._segments[0].path()
         if outcomes is None or outcomes.covers(self._start, self._end):
             return
         try:
@@ -147,7 +148,9 @@ class _OutcomeCheck:
         following slices in advance, so that later fetches need not scan the same bytes again.
         """
         transactions = AbortScan(self._offset)
-        passed, start, stop = 0, self._start, None
+        passed = 0
+        start = self._start
+        stop = None
         for segment in self._segments:
             if not (size := segment.size):
                 continue
@@ -159,7 +162,8 @@ class _OutcomeCheck:
                         content = partial(content_at, self._files, handle, position, length)
                         if marker := transactions.add(header, content, passed + position):
                             yield marker
-                    scanned, oldest = passed + position + length, transactions.oldest_open
+                    scanned = passed + position + length
+                    oldest = transactions.oldest_open
                     self._confirmed = scanned if oldest is None else oldest.position
                     if self._confirmed >= self._end:
                         stop = stop or 2 * scanned - self._end
@@ -169,5 +173,6 @@ class _OutcomeCheck:
                 if self._confirmed < self._end:
                     self._unreadable = f"a transaction continues past damage in {segment.path()}: {scan.problem}"
                 return
-            passed, start = passed + size, 0
+            passed = passed + size
+            start = 0
         self._confirmed = max(self._confirmed, self._end)  # transactions that are still open have no marker to check

@@ -55,7 +55,8 @@ def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
     reason = f"retention.bytes={config.retention_bytes}" if by_size else ""
     if by_age:
         reason += f"{', ' if reason else ''}retention.ms={config.retention_ms}"
-    first, size = log.start_offset, sum(segment.size for segment in log.segments[:count])
+    first = log.start_offset
+    size = sum(segment.size for segment in log.segments[:count])
     log.drop_segments(count)
     logger.info(
         "%s: %d segments (%d bytes) exceed %s: deleting offsets %d to %d",
@@ -78,7 +79,8 @@ def _awaits_upload(log: PartitionLog) -> bool:
 
 def _local_limits(config: LogConfig) -> tuple[int, int]:
     """Return the local retention limits in bytes and in milliseconds, where -1 means no limit."""
-    size, age_ms = config.local_retention_bytes, config.local_retention_ms
+    size = config.local_retention_bytes
+    age_ms = config.local_retention_ms
     deletes = "delete" in config.cleanup_policy
     if size == AS_TOTAL_RETENTION:
         size = config.retention_bytes if deletes else -1
@@ -136,7 +138,8 @@ def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
     """Return how many of the oldest segments can be deleted while the log still keeps `retention_bytes`."""
     if retention_bytes < 0:
         return 0
-    excess, count = log.size - retention_bytes, 0
+    excess = log.size - retention_bytes
+    count = 0
     for segment in _deletable_segments(log, 0):
         excess -= segment.size
         if excess < 0:
@@ -203,7 +206,8 @@ class RetentionChecker:
 
     def _check_slice(self, now_ms: int) -> None:
         """Apply retention to the next few logs, and schedule the rest for the next loop turn."""
-        part, self._todo = self._todo[:SLICE], self._todo[SLICE:]
+        part = self._todo[:SLICE]
+        self._todo = self._todo[SLICE:]
         for log in part:
             _check_log(log, now_ms)
             segment = segment_with_future_timestamp(log, now_ms)
@@ -228,7 +232,8 @@ class RetentionChecker:
             )
         if len(news) > NAMED:
             logger.warning("%d more partitions keep their records because of future timestamps", len(news) - NAMED)
-        self._held_before, self._held = self._held, {}
+        self._held_before = self._held
+        self._held = {}
 
 
 def _date(timestamp_ms: int) -> str:

@@ -62,7 +62,8 @@ def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
     for segment in log.segments:
         if segment.base_offset >= upto:
             break
-        timestamp, offset = segment.max_timestamp, segment.max_timestamp_offset
+        timestamp = segment.max_timestamp
+        offset = segment.max_timestamp_offset
         if offset >= upto:
             timestamp, offset = _newest_below(log, segment, upto)
         if timestamp != NO_TIMESTAMP and (best is None or timestamp > best[0]):
@@ -113,7 +114,9 @@ def _start(log: LogReader, segment: LogSegment, timestamp: int) -> int:
 
 def _newest_below(log: LogReader, segment: LogSegment, upto: int) -> tuple[int, int]:
     """Return the segment's largest timestamp below the offset `upto`, and the last offset of its batch."""
-    timestamp, offset, start = NO_TIMESTAMP, segment.base_offset, 0
+    timestamp = NO_TIMESTAMP
+    offset = segment.base_offset
+    start = 0
     known = segment.times.last_below(upto, 1)
     if known is not None:
         timestamp, offset = known
@@ -122,7 +125,8 @@ def _newest_below(log: LogReader, segment: LogSegment, upto: int) -> tuple[int, 
         if header[BASE_OFFSET] >= upto:
             break
         if header[MAX_TIMESTAMP] > timestamp:
-            timestamp, offset = header[MAX_TIMESTAMP], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+            timestamp = header[MAX_TIMESTAMP]
+            offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     return timestamp, offset
 
 

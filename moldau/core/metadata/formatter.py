@@ -278,7 +278,8 @@ def _format(formatter: StorageFormatter, path: str, meta: MetaProperties, *, wit
 
 def _write_metadata(formatter: StorageFormatter, path: str, me: ReplicaKey) -> None:
     """Create the initial files of a metadata directory, with the voters and bootstrap records."""
-    files, now_ms = formatter.files, formatter.clock.wall_ms()
+    files = formatter.files
+    now_ms = formatter.clock.wall_ms()
     files.make_directory(f"{path}/{METADATA_DIRECTORY}")
     topic = encode_partition_metadata(METADATA_TOPIC_ID)
     files.write_file(f"{path}/{METADATA_DIRECTORY}/{PARTITION_FILE}", topic)

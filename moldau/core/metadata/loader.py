@@ -78,7 +78,8 @@ class MetadataLoader:
         elif isinstance(record, AbortTransactionRecord):
             self.transaction = None
         elif isinstance(record, EndTransactionRecord):
-            held, self.transaction = self.transaction or [], None
+            held = self.transaction or []
+            self.transaction = None
             for buffered in held:
                 replay(self._draft, buffered)
         elif self.transaction is not None:

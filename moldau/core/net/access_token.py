@@ -27,7 +27,8 @@ ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
 CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{key}" for key in ("client.id", "client.secret", "scope"))
 _ALIASES = {key: key.replace(".client.", ".client.credentials.client.") for key in (CLIENT_ID, CLIENT_SECRET)}
 GRANT = "sasl.oauthbearer.grant.type"
-CA, CA_PEM = "https.ca.location", "https.ca.pem"
+CA = "https.ca.location"
+CA_PEM = "https.ca.pem"
 
 TIMEOUT_S = 10.0
 BYTES_MAX = 1 << 20
@@ -135,7 +136,8 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
     }
     try:
         parts = urlsplit(url)
-        ca_file, ca_text = settings.get(CA) or None, settings.get(CA_PEM) or None
+        ca_file = settings.get(CA) or None
+        ca_text = settings.get(CA_PEM) or None
         tls = client_context(ca_file, ca_text=ca_text) if parts.scheme == "https" else None
         client = HttpClient(parts.hostname or "", parts.port, tls, timeout_s=TIMEOUT_S, response_max=BYTES_MAX)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")

@@ -52,7 +52,9 @@ class HttpClient:
         idle_max: int = 0,
         connect_timeout_s: float | None = None,
     ) -> None:
-        self._host, self._port, self._tls = host, port, tls
+        self._host = host
+        self._port = port
+        self._tls = tls
         self._timeout_s = timeout_s
         self._connect_timeout_s = connect_timeout_s or timeout_s
         self._response_max = response_max
@@ -69,7 +71,8 @@ class HttpClient:
         while True:
             with self._lock:
                 reused = self._idle.pop() if self._idle and method != "DELETE" else None
-            connection, response = reused or self._connect(), None
+            connection = reused or self._connect()
+            response = None
             try:
                 connection.request(method, target, body, dict(headers))
                 with connection.getresponse() as response:

@@ -148,7 +148,8 @@ class _ManagedConnection:
         """Fail the queued requests whose deadline has passed, and stop connecting if none is left."""
         self._expiry = None
         now = self._loop.time()
-        unsent, self._unsent = self._unsent, deque()
+        unsent = self._unsent
+        self._unsent = deque()
         for request in unsent:
             if request.deadline <= now:
                 self._loop.call_soon(request.then, RequestFailure.TIMED_OUT)
@@ -166,7 +167,8 @@ class _ManagedConnection:
         if self._expiry is not None:
             self._expiry.cancel()
             self._expiry = None
-        unsent, self._unsent = self._unsent, deque()
+        unsent = self._unsent
+        self._unsent = deque()
         return unsent
 
     def _fail_unsent(self, why: RequestFailure) -> None:
@@ -221,7 +223,8 @@ class _ManagedConnection:
 
         Raise _ConnectFailed or OSError if a step fails.
         """
-        password, foreign = await self._password(), self._login.foreign
+        password = await self._password()
+        foreign = self._login.foreign
         channel = await self._connect()
         if foreign is not None:
             foreign.connections.add(channel)
@@ -265,7 +268,8 @@ class _ManagedConnection:
         except ConfigError as error:  # for example, the certificate files are being replaced
             raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
         server_name = None if context is None else self._to.host
-        refused, problem = True, ""
+        refused = True
+        problem = ""
         for host in await self._addresses():
             channel = NodeConnection(self._loop, self._client_id, self._lost)
             try:

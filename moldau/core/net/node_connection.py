@@ -146,7 +146,8 @@ class NodeConnection(asyncio.BufferedProtocol):
         if transport is None or self.closed:
             self._loop.call_soon(then, RequestFailure.LOST)
             return
-        api, version = spoken.api, spoken.version
+        api = spoken.api
+        version = spoken.version
         try:
             body = spoken.encode(request)
         except CannotEncode as error:
@@ -184,7 +185,8 @@ class NodeConnection(asyncio.BufferedProtocol):
             self._watch.cancel()
         if self._transport is not None:
             self._transport.abort()
-        awaited, self._in_flight = self._in_flight, deque()
+        awaited = self._in_flight
+        self._in_flight = deque()
         for request in awaited:
             self._loop.call_soon(request.then, why)
         self._on_closed()
@@ -225,7 +227,8 @@ class NodeConnection(asyncio.BufferedProtocol):
             self._descriptor = socket.fileno()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._frame, self._filled = None, 0
+        self._frame = None
+        self._filled = 0
         if isinstance(error, ssl.SSLError):  # TLS 1.3 rejects a client's certificate only after the handshake
             self.problem = f"TLS failed: {error.reason or error}"
         self.close()
@@ -240,7 +243,9 @@ class NodeConnection(asyncio.BufferedProtocol):
         if self._frame is None:
             self._split_frames()
         elif self._filled == len(self._frame):
-            frame, self._frame, self._filled = self._frame, None, 0
+            frame = self._frame
+            self._frame = None
+            self._filled = 0
             self._receive(frame)
 
     def _split_frames(self) -> None:

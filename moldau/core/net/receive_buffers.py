@@ -205,18 +205,21 @@ class PartialFrame:
         Call it periodically. It measures the progress over periods of `within_ms`.
         """
         if self._seen < 0 or not self._pool.budget.contended:
-            self._seen, self._seen_ms = self.filled, now_ms
+            self._seen = self.filled
+            self._seen_ms = now_ms
         elif now_ms - self._seen_ms > within_ms:
             if self.filled - self._seen < FAIR_BYTES:
                 return True
-            self._seen, self._seen_ms = self.filled, now_ms
+            self._seen = self.filled
+            self._seen_ms = now_ms
         return False
 
     def close(self) -> None:
         """Give the buffer and its budget back."""
         self._pool.release(self._buffer)
         self._buffer = bytearray()
-        charged, self._charged = self._charged, 0
+        charged = self._charged
+        self._charged = 0
         if charged:
             self._pool.give_back(charged, self)
 
@@ -264,7 +267,8 @@ class UnhandledBytes:
         """Try again to reserve memory for the partial frame. On success, call the waiting callback and return True."""
         if self.partial is not None and not self.partial.reserve():
             return False
-        on_room, self._on_room = self._on_room, None
+        on_room = self._on_room
+        self._on_room = None
         if on_room is not None:
             on_room()
         return True
@@ -283,7 +287,8 @@ class UnhandledBytes:
 
     def take_backlog(self) -> bytes | memoryview:
         """Take the connection's received but unhandled bytes, and release their share of the memory budget."""
-        backlog, self.backlog = self.backlog, b""
+        backlog = self.backlog
+        self.backlog = b""
         if backlog:
             self._pool.give_back(len(backlog))
         return backlog

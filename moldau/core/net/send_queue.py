@@ -154,7 +154,8 @@ class SendQueue:
         self._waits_for = "closed"
         release_slices(self.waiting)
         self.waiting.clear()
-        held, self.waiting_bytes = self.waiting_bytes, 0
+        held = self.waiting_bytes
+        self.waiting_bytes = 0
         if held:
             self._budget.give_back(held)
         if self._duplicate is not None:

@@ -84,7 +84,9 @@ class TlsSendQueue(SendQueue):
             return
         if not is_sent:
             self._count([data])
-            self._piece_in_flight, self._piece_chunks, self._sent_after_piece = True, 1, 0
+            self._piece_in_flight = True
+            self._piece_chunks = 1
+            self._sent_after_piece = 0
             self._hold_piece()
 
     def write_chunks(self, chunks: list[Chunk]) -> None:
@@ -142,7 +144,9 @@ class TlsSendQueue(SendQueue):
         Return the number of bytes, or 0 if they must be read from the disk first.
         """
         room = self._encryptor.scratch.piece
-        filled, whole, sent = 0, 0, self._sent
+        filled = 0
+        whole = 0
+        sent = self._sent
         for chunk in self.waiting:
             wanted = min(len(chunk) - sent, PIECE_BYTES - filled)
             if isinstance(chunk, bytes):
@@ -158,9 +162,12 @@ class TlsSendQueue(SendQueue):
             sent += got
             if sent < len(chunk):
                 break
-            whole, sent = whole + 1, 0
+            whole = whole + 1
+            sent = 0
         self._encryptor.encrypt(room[:filled])
-        self._piece_in_flight, self._piece_chunks, self._sent_after_piece = True, whole, sent
+        self._piece_in_flight = True
+        self._piece_chunks = whole
+        self._sent_after_piece = sent
         return filled
 
     def _piece_sent(self) -> None:

@@ -93,7 +93,8 @@ class TlsTransport:
         self._peer = _address(connection.getpeername)
         self._protocol = protocol
         self.scratch = scratch
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self.tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._unsent: list[bytes | memoryview] = []  # encrypted but not yet sent
         self._on_settled: HandshakeEnded | None = None
@@ -170,7 +171,8 @@ class TlsTransport:
 
     def _end_handshake(self, problem: str) -> None:
         """Report the outcome of the handshake, at most once. An empty `problem` means success."""
-        on_settled, self._on_settled = self._on_settled, None
+        on_settled = self._on_settled
+        self._on_settled = None
         if on_settled is not None:
             on_settled(problem)
 
@@ -320,7 +322,9 @@ class TlsTransport:
         Return the number of bytes, and whether the stream has ended.
         """
         tls: Any = self.tls  # the type stubs do not know that `read` into a buffer returns a size
-        incoming, scratch, wanted = self._incoming, self.scratch.received, len(room)
+        incoming = self._incoming
+        scratch = self.scratch.received
+        wanted = len(room)
         filled = tls.read(wanted, room) if tls.pending() else 0  # the rest of a record that is already decrypted
         passed = received = 0  # OpenSSL has yet to get `scratch[passed:received]`
         allowed = TURN_BYTES
@@ -345,9 +349,11 @@ class TlsTransport:
                     if not received:
                         return filled, True
                     allowed = allowed - received if received == limit else 0
-                stop, reserve = passed + INPUT_BYTES - buffered, SEALED_BYTES
+                stop = passed + INPUT_BYTES - buffered
+                reserve = SEALED_BYTES
                 if stop >= received:
-                    stop, reserve = received, 0
+                    stop = received
+                    reserve = 0
                 incoming.write(scratch[passed:stop])
                 passed = stop
             except ssl.SSLWantReadError:

@@ -70,7 +70,8 @@ def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
 
 def _declared(module: ModuleType) -> Decode:
     """Build a decoder for the coordinator records that `module` declares."""
-    keys, values = declared_in([module], "coordinator-key"), declared_in([module], "coordinator-value")
+    keys = declared_in([module], "coordinator-key")
+    values = declared_in([module], "coordinator-value")
 
     def decode(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
         try:
@@ -85,7 +86,8 @@ def _declared(module: ModuleType) -> Decode:
     return decode
 
 
-_share_group, _share_state = _declared(share_groups), _declared(share_state)
+_share_group = _declared(share_groups)
+_share_state = _declared(share_state)
 
 
 def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:

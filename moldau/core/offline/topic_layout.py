@@ -83,7 +83,8 @@ def _newest(topic: str, roots: Iterable[str]) -> _StoredTopic | None:
 
 def _read(topic: str, directory: Path) -> _StoredTopic:
     """Replay a metadata log to collect the configs and partitions of one topic."""
-    topic_id, end = b"", -1
+    topic_id = b""
+    end = -1
     configs: dict[str, str] = {}
     partitions: dict[int, PartitionRecord] = {}
     # If the log is being written or is damaged, the records read so far are still valid.
@@ -93,7 +94,9 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
                 case TopicRecord() as record if record.name == topic:
                     topic_id = record.topic_id
                 case RemoveTopicRecord() as record if record.topic_id == topic_id:
-                    topic_id, configs, partitions = b"", {}, {}
+                    topic_id = b""
+                    configs = {}
+                    partitions = {}
                 case PartitionRecord() as record if record.topic_id == topic_id:
                     partitions[record.partition_id] = record
                 case PartitionChangeRecord() as record if record.topic_id == topic_id:

@@ -135,7 +135,8 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
 
 def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) -> dict[int, range]:
     """Return a topic's offsets that are only in remote storage and not in these directories, by partition."""
-    files, remote = OsFiles(), {}
+    files = OsFiles()
+    remote = {}
     for partition, copies in sorted(_copies(files, topic, directories).items()):
         if is_tiered(layout.configs) or any(files.exists(f"{copy.path}/{REMOTE_START_FILE}") for copy in copies):
             copy = _best(files, copies, lambda _: None)
@@ -154,7 +155,8 @@ def missing_partitions(topic: str, directories: Sequence[str], count: int) -> li
     empty if two conditions hold. First, the metadata assigns an in-sync replica of the partition to these directories.
     Second, no checkpoint file shows a write to the partition.
     """
-    files, roots = OsFiles(), list(_roots(directories))
+    files = OsFiles()
+    roots = list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}
     written = {key for root in roots for key, end in read_offsets(files, root, RECOVERY_POINTS_FILE).items() if end}
     held = held_partitions(topic, roots)
@@ -220,7 +222,8 @@ def _committed(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> 
     """Yield a replica's records batch by batch, without deleted records and aborted or open transactions."""
     left_out = _not_committed(files, copy)
     for header, read in _batches(files, copy, complain):
-        offset, producer = header[BASE_OFFSET], header[PRODUCER_ID]
+        offset = header[BASE_OFFSET]
+        producer = header[PRODUCER_ID]
         if header[ATTRIBUTES] & CONTROL:
             continue
         in_transaction = header[ATTRIBUTES] & TRANSACTIONAL
@@ -236,7 +239,8 @@ def _not_committed(files: Files, copy: _ReplicaFiles) -> dict[int, list[tuple[in
     ranges: dict[int, list[tuple[int, int]]] = {}
     begun: dict[int, int] = {}
     for header, read in _batches(files, copy, lambda _: None):
-        offset, producer = header[BASE_OFFSET], header[PRODUCER_ID]
+        offset = header[BASE_OFFSET]
+        producer = header[PRODUCER_ID]
         if not header[ATTRIBUTES] & TRANSACTIONAL:
             continue
         if not header[ATTRIBUTES] & CONTROL:

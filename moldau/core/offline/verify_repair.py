@@ -362,12 +362,15 @@ def _rebuild_indexes(path: str, base: int, files: Files) -> None:
     """Rewrite a segment's offset index and time index from its batches."""
     offsets = OffsetIndex(files, path, segment_file(base, INDEX_SUFFIX), base)
     times = TimeIndex(files, path, segment_file(base, TIME_INDEX_SUFFIX), base)
-    indexed, largest, at = 0, -1, base
+    indexed = 0
+    largest = -1
+    at = base
     with reading(files, _file(path, base)) as handle:
         for position, _, header in BatchScan(files, handle, 0, files.size(handle), check=False):
             last_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             if header[MAX_TIMESTAMP] > largest:
-                largest, at = header[MAX_TIMESTAMP], last_offset
+                largest = header[MAX_TIMESTAMP]
+                at = last_offset
             if position > indexed + INDEX_INTERVAL:
                 offsets.append(last_offset, position)
                 times.append(largest, at)

@@ -98,7 +98,8 @@ class Layout:
         """Return a move for each partition whose replicas have changed, most urgent goal first."""
         moves = []
         for number, (goal, reason) in self.reasons.items():
-            partition, after = self.partitions[number], tuple(self.replicas[number])
+            partition = self.partitions[number]
+            after = tuple(self.replicas[number])
             if after != partition.replicas:
                 place = (partition.topic, partition.index)
                 moves.append(
@@ -122,7 +123,8 @@ class Layout:
 
     def keeps_racks(self, number: int, giver: int, rack: str) -> bool:
         """Return whether moving a replica from `giver` to `rack` does not reduce rack diversity."""
-        racks, giver_rack = self.racks, self.racks[giver]
+        racks = self.racks
+        giver_rack = self.racks[giver]
         if rack == giver_rack:
             return True
         used = [racks[replica] for replica in self.replicas[number]]

@@ -23,7 +23,9 @@ TRAFFIC_SECONDS = 10
 # The search gives up after examining too many replicas that cannot move. FAILURES_MAX is the limit for one measure,
 # such as bytes. FAILURES_PER_SWEEP is the limit for one pass over all pairs of brokers. Each pair gets at least
 # FAILURES_PER_PAIR attempts.
-FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
+FAILURES_MAX = 150_000
+FAILURES_PER_SWEEP = 200_000
+FAILURES_PER_PAIR = 16
 SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
 # Very light replicas are not moved. A replica needs at least this fraction of the mean replica load on its broker.
 MIN_WEIGHT = 0.05
@@ -126,7 +128,8 @@ class _Search:
 
     def run(self) -> None:
         """Move replicas from heavily to lightly loaded brokers until no move helps."""
-        layout, changes = self._layout, -1
+        layout = self._layout
+        changes = -1
         while layout.changes != changes:
             changes = layout.changes
             order = sorted(layout.active, key=self._measure.totals.__getitem__)
@@ -151,7 +154,8 @@ class _Search:
         lightest = max(1, MIN_WEIGHT * self._measure.totals[giver] / max(1, self._layout.counts[giver]))
         start = bisect_left(candidates, (lightest,))
         middle = max(start, bisect_left(candidates, (max(1, self._need(giver, taker)) + 0.5,)))
-        lighter, heavier = candidates[start:middle], candidates[middle:]
+        lighter = candidates[start:middle]
+        heavier = candidates[middle:]
         # Finally, try the heaviest replicas again, because they are the best candidates for a swap.
         for group in (reversed(lighter), heavier, heavier[: -SWAP_PARTNERS - 1 : -1]):
             failures = 0
@@ -205,7 +209,8 @@ class _Search:
         The counts must either become no less even, or stay within the tolerance.
         """
         layout = self._layout
-        counts, tolerance = layout.topic_counts[layout.partitions[number].topic], layout.tolerances.replicas
+        counts = layout.topic_counts[layout.partitions[number].topic]
+        tolerance = layout.tolerances.replicas
         if counts[giver] > counts[taker]:
             return True
         if tolerance < 2:
@@ -220,7 +225,8 @@ class _Search:
             return measure.weights[number] - (0 if partner is None else measure.weights[partner])
 
         measure = self._measure
-        weight, gap = net(measure), measure.totals[giver] - measure.totals[taker]
+        weight = net(measure)
+        gap = measure.totals[giver] - measure.totals[taker]
         moved = 2 * measure.weights[number] - weight
         return (
             min(weight, gap - weight) >= MIN_GAIN * moved
@@ -235,7 +241,8 @@ class _Search:
 
     def _move(self, number: int, giver: int, taker: int, reason: str) -> None:
         """Add a move to the plan, and update both brokers' lists of movable replicas."""
-        candidate, topic = self._candidate(number), self._layout.partitions[number].topic
+        candidate = self._candidate(number)
+        topic = self._layout.partitions[number].topic
         for candidates in (self._candidates_of(giver), self._of_topic[giver, topic]):
             del candidates[bisect_left(candidates, candidate)]
         insort(self._candidates_of(taker), candidate)

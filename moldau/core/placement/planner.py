@@ -18,7 +18,8 @@ from moldau.core.placement.topic_counts import even_out_topics
 DEFAULT_TOLERANCES = Tolerances()
 # Balancing runs in several rounds, because the moves for a later goal can enable more moves for an earlier goal. A
 # cluster with more than REPEATED_PARTITIONS_MAX partitions gets only one round per plan.
-ROUNDS_MAX, REPEATED_PARTITIONS_MAX = 5, 10_000
+ROUNDS_MAX = 5
+REPEATED_PARTITIONS_MAX = 10_000
 
 
 def plan(

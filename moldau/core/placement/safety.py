@@ -36,7 +36,8 @@ def place_required(layout: Layout) -> list[str]:
 
 def _problem(layout: Layout, cause: str, numbers: list[int]) -> str:
     """Return one message for all partitions that cannot be placed for the same cause."""
-    first, others = layout.partitions[numbers[0]], len(numbers) - 1
+    first = layout.partitions[numbers[0]]
+    others = len(numbers) - 1
     more = f". The same applies to {count_text(others, 'other partition')}" if others else ""
     return f"{first.topic}-{first.index} {cause}{more}"
 
@@ -46,11 +47,13 @@ def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
 
     Return the reason if that is impossible.
     """
-    partition, replicas = layout.partitions[number], layout.replicas[number]
+    partition = layout.partitions[number]
+    replicas = layout.replicas[number]
     factor = partition.factor or len(replicas)
     change = f"the replication factor changes from {len(replicas)} to {factor}"
     while len(replicas) > factor:
-        racks, counts = _rack_counts(layout, replicas), layout.topic_counts[partition.topic]
+        racks = _rack_counts(layout, replicas)
+        counts = layout.topic_counts[partition.topic]
         surplus = max(reversed(replicas), key=lambda id: (id in leaving, racks[layout.racks[id]], counts[id]))
         layout.replace(number, surplus, None, Goal.FACTOR, change)
     for giver in [*(id for id in replicas if id in leaving), *[None] * (factor - len(replicas))]:
@@ -79,9 +82,11 @@ def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterab
 
     When the partition's replicas per rack are counted, replicas on the `ignored` brokers are left out.
     """
-    partition, limit = layout.partitions[number], layout.tolerances.disk - DISK_HEADROOM
+    partition = layout.partitions[number]
+    limit = layout.tolerances.disk - DISK_HEADROOM
     racks = _rack_counts(layout, set(layout.replicas[number]).difference(ignored))
-    counts, home = layout.topic_counts[partition.topic], layout.racks
+    counts = layout.topic_counts[partition.topic]
+    home = layout.racks
     totals = layout.bytes if partition.size >= layout.tolerances.min_bytes // 100 else layout.counts
 
     def cost(id: int) -> tuple[float, ...]:
@@ -141,7 +146,8 @@ def relieve_disks(layout: Layout) -> list[str]:
 
     Return a warning for each of these brokers that stays above the limit.
     """
-    limit, warnings = layout.tolerances.disk, []
+    limit = layout.tolerances.disk
+    warnings = []
     for giver, broker in sorted(layout.brokers.items()):
         allowed = limit * broker.disk_bytes
         if broker.state > BrokerState.CORDONED or not broker.disk_bytes or layout.final_used_bytes(giver) <= allowed:

@@ -19,7 +19,8 @@ def even_out_topics(layout: Layout) -> None:
 
     Large topics come first, so that small topics can compensate for the remaining differences.
     """
-    tolerance, active = layout.tolerances.replicas, layout.active
+    tolerance = layout.tolerances.replicas
+    active = layout.active
     uneven = []
     for topic, counts in layout.topic_counts.items():
         if active and max(counts.values(), default=0) > tolerance:
@@ -56,8 +57,10 @@ class _Pass:
 
     def run(self) -> bool:
         """Move the topic's replicas to brokers that have fewer of them. Return whether any moved."""
-        layout, takers = self._layout, self._takers
-        changes, tolerance = layout.changes, layout.tolerances.replicas
+        layout = self._layout
+        takers = self._takers
+        changes = layout.changes
+        tolerance = layout.tolerances.replicas
         givers = [rank for rank in takers if rank[-1] in self._movable]
         while givers:
             rank = givers.pop()
@@ -85,7 +88,8 @@ class _Pass:
         The smallest replica is preferred. If `giver` also holds far more bytes, a larger replica is chosen, which saves
         a later move for disk balance.
         """
-        layout, rack = self._layout, self._layout.racks[taker]
+        layout = self._layout
+        rack = self._layout.racks[taker]
         candidates = self._to_taker.get((giver, taker), self._to_rack.get((giver, rack)))
         if candidates is None:
             candidates = self._to_rack[giver, rack] = list(self._movable[giver])
@@ -95,7 +99,9 @@ class _Pass:
         is_uneven = gap > max(layout.tolerances.load * layout.bytes[giver], layout.tolerances.min_bytes)
         wanted = gap / (self._counts[giver] - self._counts[taker]) if is_uneven else 0
         middle = bisect_right(candidates, (min(wanted, room) + 1,))
-        useless, unwelcome, chosen = [], [], None
+        useless = []
+        unwelcome = []
+        chosen = None
         for position in chain(range(middle - 1, -1, -1), range(middle, len(candidates))):
             size, number = candidates[position]
             if size > room:
@@ -114,7 +120,8 @@ class _Pass:
         for position in sorted(useless, reverse=True):
             del candidates[position]
         if chosen is not None:
-            most, fewest = self._initial.get(giver, 0), self._initial.get(taker, 0)
+            most = self._initial.get(giver, 0)
+            fewest = self._initial.get(taker, 0)
             reason = f"broker {giver} has {most} replicas of the topic, and broker {taker} has {fewest}"
             layout.replace(chosen, giver, taker, Goal.TOPIC_COUNT, reason)
         return chosen is not None

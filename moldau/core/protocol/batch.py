@@ -258,7 +258,8 @@ def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True)
     An incomplete last batch raises CorruptData. `cut_tail` ignores it instead, as Fetch responses require. With
     `verify`, a wrong checksum also raises CorruptData.
     """
-    position, size = 0, len(buffer)
+    position = 0
+    size = len(buffer)
     while position < size:
         try:
             batch = RecordBatch(buffer, position)

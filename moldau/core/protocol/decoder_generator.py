@@ -145,10 +145,12 @@ class DecoderSource:
         """Return the complete source of the `decode` function for the message class `cls`."""
         message = self._struct(cls)
         if self.views:
-            arguments, result = "buf, p, end", "p"
+            arguments = "buf, p, end"
+            result = "p"
             head = ["    if type(buf) is not memoryview:", "        buf = memoryview(buf)", "    start = p"]
         else:
-            arguments, result = "source, start, stop", "start + p"
+            arguments = "source, start, stop"
+            result = "start + p"
             head = [
                 "    buf = source[start:stop]",
                 "    if type(buf) is not bytes:",
@@ -271,7 +273,9 @@ class DecoderSource:
 
     def _known_tags(self, name: str, count: str, tagged: list[tuple[FieldSpec, str]]) -> None:
         """Emit a loop that decodes the declared tagged fields and skips unknown tags."""
-        tag, size, stop = self._local("tag"), self._local("size"), self._local("stop")
+        tag = self._local("tag")
+        size = self._local("size")
+        stop = self._local("stop")
         self._write(f"if {count} > 127:")
         self._write(f"    {count}, p = uvarint_tail(buf, p, {count})")
         self._write(f"    if {count} > {MAX_TAGS}:")
@@ -386,9 +390,11 @@ class DecoderSource:
         if self.views:
             # Unpacking a struct is faster than slicing a memoryview.
             self.names["read_compact_text"] = compact_text_readers()
-            short, text = SHORT_LIMIT, f"read_compact_text[{length}](buf, p)[0].decode()"
+            short = SHORT_LIMIT
+            text = f"read_compact_text[{length}](buf, p)[0].decode()"
         else:
-            short, text = 128, f"buf[p + 1:p + {length}].decode()"
+            short = 128
+            text = f"buf[p + 1:p + {length}].decode()"
         if self.careful:
             self._write(f"if {length}:")
         else:

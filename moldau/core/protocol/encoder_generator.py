@@ -280,7 +280,8 @@ class EncoderSource:
         self.depth += 1
         self._flush()
         self._write(f"{values} = 0")
-        outer, tags = self._local("outer"), self._local("tags")
+        outer = self._local("outer")
+        tags = self._local("tags")
         self._write(f"{outer} = out")
         self._write(f"{tags} = []")
         for field, condition in zip(tagged, conditions, strict=True):
@@ -352,7 +353,8 @@ class EncoderSource:
 
     def _octets(self, field: FieldSpec, source: str) -> None:
         """Emit code that writes a bytes or records field with its length prefix."""
-        value, length = self._local("b"), self._local("n")
+        value = self._local("b")
+        length = self._local("n")
         self._write(f"{value} = {source}")
         deeper = self._unless_null(field, value)
         self._write(f"{length} = len({value}){' + 1' if self.flexible else ''}")
@@ -372,7 +374,8 @@ class EncoderSource:
         """Emit code that writes an array's count and items."""
         item = field.item
         assert item is not None
-        value, length = self._local("a"), self._local("n")
+        value = self._local("a")
+        length = self._local("n")
         self._write(f"{value} = {source}")
         deeper = self._unless_null(field, value)
         self._write(f"{length} = len({value}){' + 1' if self.flexible else ''}")

@@ -35,7 +35,8 @@ _REQUEST = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
 _TRAILER = b"\0\0\1\1\1\1\x0d"
 _pack_request = _REQUEST.pack
 # Tagged fields that have these default values are not encoded.
-DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()
+DEFAULT_REPLICA_STATE = ReplicaState()
+DEFAULT_PARTITION = FetchPartition()
 # The response's layout: throttle time, error and session; one topic; one partition with its index, error and offsets,
 # and with no aborted transactions and no preferred read replica.
 _RESPONSE = struct.Struct(">ihiB16sBihqqqBi").pack
@@ -82,7 +83,8 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
     generic: Decoder = codec.decoder(FetchRequest, version)
     if version < SINCE:
         return generic
-    size, read = _REQUEST.size, _REQUEST.unpack_from
+    size = _REQUEST.size
+    read = _REQUEST.unpack_from
 
     def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
         """Decode a follower's single-partition Fetch with one struct, or fall back to the generic decoder."""
@@ -139,7 +141,8 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
         """Encode a follower's single-partition Fetch with one struct, or fall back to the generic encoder."""
         topics = request.topics
         if len(topics) == 1 and len(topics[0].partitions) == 1 and not request.forgotten_topics_data:
-            topic, state = topics[0], request.replica_state
+            topic = topics[0]
+            state = request.replica_state
             asked = topic.partitions[0]
             if (
                 state.replica_id != DEFAULT_REPLICA_STATE.replica_id

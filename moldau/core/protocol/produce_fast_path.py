@@ -117,7 +117,9 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
 @cache
 def _build_decoder(version: int) -> Decoder:
     generic: Decoder = codec.decoder(ProduceRequest, version)
-    by_id, flexible, null = version >= IDS_SINCE, version >= FLEXIBLE_SINCE, _null_string(version)
+    by_id = version >= IDS_SINCE
+    flexible = version >= FLEXIBLE_SINCE
+    null = _null_string(version)
     # One layout per length of the topic's name or id. The key is the byte just before that name or id.
     layouts = {}
     for key_size in [ID_BYTES] if by_id else range(1, SHORT_LIMIT - 1):

@@ -125,7 +125,8 @@ class CommittedOffsetFile:
         Raise CorruptData or OSError if the log cannot be read.
         """
         owner = self._owner
-        local, offset = owner.log, self.offset
+        local = owner.log
+        offset = self.offset
         if not local.start_offset < offset <= local.end_offset:
             return None
         batch = next(iter(local.batches(offset - 1, offset)), None)

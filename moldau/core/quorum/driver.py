@@ -116,7 +116,8 @@ class QuorumDriver(QuorumReplica):
 
     def up_to_date_ms(self) -> int:
         """Return the latest monotonic time at which this node is known to have had all committed metadata."""
-        fetched_ms, progress = self._fetcher.up_to_date_ms, self.raft.progress
+        fetched_ms = self._fetcher.up_to_date_ms
+        progress = self.raft.progress
         return fetched_ms if progress is None else max(fetched_ms, progress.confirmed_ms(self.voters, self._now_ms()))
 
     # --- appending ---------------------------------------------------------------------------------------------------
@@ -371,7 +372,8 @@ class QuorumDriver(QuorumReplica):
             granting_voters=leader_change_voters(granted),
         )
         records: list[tuple[ControlType, Any]] = [(ControlType.LEADER_CHANGE, change)]
-        voters, mine = self.voters, Voter(self.me, self.nodes.endpoints)
+        voters = self.voters
+        mine = Voter(self.me, self.nodes.endpoints)
         is_new = self.history.offset < 0 or voters.find(self.me.id) != mine
         if is_new and mine.endpoints and voters.kraft_version >= DYNAMIC_VOTERS:
             records.append((ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=voters.kraft_version)))
@@ -556,7 +558,8 @@ class QuorumDriver(QuorumReplica):
 
     def _check_voters(self) -> None:
         """Raise StorageError if this node is not the sole voter and has no way to reach the other voters."""
-        voters, me = self.voters, self.me
+        voters = self.voters
+        me = self.me
         others = [voter for voter in voters.voters if voter.key.id != me.id]
         # A node that began as a single-node cluster has no addresses of other voters in its settings. It finds the
         # addresses in its log instead.

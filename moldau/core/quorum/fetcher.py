@@ -103,9 +103,11 @@ class QuorumFetcher:
             return
         if 0 <= self._watermark <= quorum.high_watermark:
             self.up_to_date_ms = self._sent_ms
-        self._sent_ms, self._watermark = quorum.host.clock.monotonic_ms(), -1
+        self._sent_ms = quorum.host.clock.monotonic_ms()
+        self._watermark = -1
         self._busy = True
-        request, timeout_ms = self._request(), quorum.config.request_timeout_ms + MAX_WAIT_MS
+        request = self._request()
+        timeout_ms = quorum.config.request_timeout_ms + MAX_WAIT_MS
         links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> NodeAddress | None:
@@ -125,16 +127,20 @@ class QuorumFetcher:
     def _request(self) -> Any:
         """Build the next request: a snapshot download, a check of a new leader's log, a voter change or a fetch."""
         quorum = self._quorum
-        epoch, config, cluster_id = quorum.epoch, quorum.config, quorum.nodes.cluster_id
+        epoch = quorum.epoch
+        config = quorum.config
+        cluster_id = quorum.nodes.cluster_id
         if self._snapshot is not None:
-            id, position = self._snapshot.id, len(self._snapshot.content)
+            id = self._snapshot.id
+            position = len(self._snapshot.content)
             return raft_messages.fetch_snapshot_request(
                 cluster_id, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes
             )
         self._anchor = None if self._verified else self._last_committed()
         if self._anchor is not None:
             # Send no replica id. Otherwise the leader would treat the fetch offset as the end of this replica's log.
-            anonymous, before = quorum.me._replace(id=-1), self._anchor.before
+            anonymous = quorum.me._replace(id=-1)
+            before = self._anchor.before
             return raft_messages.fetch_request(cluster_id, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
         self._verified = True
         now_ms = quorum.host.clock.monotonic_ms()
@@ -167,11 +173,13 @@ class QuorumFetcher:
         The request is an UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter.
         """
         quorum = self._quorum
-        voters, cluster_id = quorum.voters, quorum.nodes.cluster_id
+        voters = quorum.voters
+        cluster_id = quorum.nodes.cluster_id
         known = voters.find(mine.key.id)
         is_logged = voters.kraft_version >= DYNAMIC_VOTERS
         if quorum.raft.votes:
-            self._join_warning_due_ms, self._join_problem = None, ""
+            self._join_warning_due_ms = None
+            self._join_problem = ""
             is_known = known == mine if is_logged else self._introduced
             return None if is_known else raft_messages.update_voter_request(cluster_id, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
@@ -292,7 +300,8 @@ class QuorumFetcher:
     def _take_records(self, partition: PartitionData) -> None:
         """Apply a Fetch response: truncate a diverging log, start a snapshot download, or append the records."""
         quorum = self._quorum
-        diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
+        diverging = partition.diverging_epoch
+        snapshot = partition.snapshot_id
         if diverging.epoch >= 0:
             self._truncate(diverging.epoch, diverging.end_offset)
         elif snapshot.epoch >= 0 and snapshot.end_offset >= 0:
@@ -311,7 +320,8 @@ class QuorumFetcher:
         local = quorum.log
         known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)
         if epoch > quorum.log_end().epoch:  # the leader has only a snapshot, whose epoch is newer than this log
-            known, end = epoch, local.end_offset
+            known = epoch
+            end = local.end_offset
         at = min(end, end_offset) if known == epoch or end < 0 else end
         if at < quorum.committed.offset:
             quorum.halt_diverged(quorum.leader_id)

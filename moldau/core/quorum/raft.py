@@ -156,14 +156,16 @@ class Raft:
 
     def take(self) -> RaftActions:
         """Return and clear the pending work."""
-        ready, self._ready = self._ready, RaftActions()
+        ready = self._ready
+        self._ready = RaftActions()
         return ready
 
     # --- time --------------------------------------------------------------------------------------------------------
 
     def start(self, now_ms: int) -> None:
         """Resume from the stored election state. A sole voter becomes the leader of a new epoch at once."""
-        election, end = self.election, self._log_end()
+        election = self.election
+        end = self._log_end()
         if self.alone:
             self.election = election._replace(epoch=max(election.epoch, end.epoch))
             self._become_candidate(now_ms)
@@ -346,7 +348,8 @@ class Raft:
 
     def _send(self, voter: Voter) -> None:
         """Send this role's request to a voter, unless it is in flight or already has a response."""
-        id, ask = voter.key.id, _REQUEST_OF_ROLE.get(self.role)
+        id = voter.key.id
+        ask = _REQUEST_OF_ROLE.get(self.role)
         if ask is None or id == self.me.id or id in self._asked:
             return
         if self.role in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE) and id in self._granted | self._rejected:
@@ -546,7 +549,8 @@ class Raft:
                 self._retry_ms[id] = now_ms + self._timing.fetch_timeout_ms // 2
         if stands and not self.may_be_candidate and self._deadline_ms == NEVER_MS:
             self._reset_election_timer(now_ms)  # a replica that could not be a candidate had no timer
-        self.voters, self.may_be_candidate = voters, stands
+        self.voters = voters
+        self.may_be_candidate = stands
         self.votes, self.alone = voters.includes(self.me), voters.is_alone(self.me)
 
     # --- leading -----------------------------------------------------------------------------------------------------

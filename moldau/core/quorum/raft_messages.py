@@ -65,7 +65,8 @@ def election_request(
     sending: RaftRequest, cluster_id: str | None, me: ReplicaKey, end: LogEnd, mine: Iterable[VoterEndpoint]
 ) -> Any:
     """Build a Vote, BeginQuorumEpoch or EndQuorumEpoch request. `mine` lists this node's controller endpoints."""
-    to, epoch = sending.to.key, sending.epoch
+    to = sending.to.key
+    epoch = sending.epoch
     if sending.ask is RaftRequestType.BEGIN_EPOCH:
         begun = begin_quorum_epoch.BegunEpoch(0, to.directory_id, me.id, epoch)
         topic = begin_quorum_epoch.BegunTopic(TOPIC, [begun])

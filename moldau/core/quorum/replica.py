@@ -100,7 +100,8 @@ class QuorumReplica(ABC):
         self.log.reconfigure(self.config.log_config())
 
     def _make_raft(self, stored: ElectionState) -> Raft:
-        host, config = self.host, self.config
+        host = self.host
+        config = self.config
         return Raft(self.me, self.voters, stored, self.log_end, host.random, config.timing(), self.nodes.endpoints)
 
     def _now_ms(self) -> int:

@@ -107,8 +107,10 @@ class QuorumRequestHandler:
     def _vote(self, request: VoteRequest, asked: AskedVote, version: int, listener: str) -> VoteResponse:
         """Handle a Vote request: decide on the vote or pre-vote, store it, and return the response."""
         quorum = self._quorum
-        raft, now_ms = quorum.raft, self._now_ms()
-        code, granted = ErrorCode.NONE, False
+        raft = quorum.raft
+        now_ms = self._now_ms()
+        code = ErrorCode.NONE
+        granted = False
         if asked.replica_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         elif not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
@@ -144,7 +146,8 @@ class QuorumRequestHandler:
     ) -> EndQuorumEpochResponse:
         """Handle a leader's resignation by scheduling an election, in the order of its preferred successors."""
         quorum = self._quorum
-        code, now_ms = ErrorCode.NONE, self._now_ms()
+        code = ErrorCode.NONE
+        now_ms = self._now_ms()
         if asked.leader_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
@@ -217,8 +220,11 @@ class QuorumRequestHandler:
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
         """Fill in a Fetch response with records, a diverging epoch, or the id of a snapshot to download first."""
         quorum = self._quorum
-        local, newest, oldest = quorum.log, quorum.snapshot, quorum.oldest
-        offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
+        local = quorum.log
+        newest = quorum.snapshot
+        oldest = quorum.oldest
+        offset = asked.fetch_offset
+        epoch = asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
             if epoch > newest.epoch and 0 < offset <= local.start_offset:
                 # The replica needs the snapshot, but its log ends with uncommitted records of a newer epoch. Make it
@@ -263,7 +269,8 @@ class QuorumRequestHandler:
         if not answer.error_code:
             answer.error_code = self._fill_piece(answer, id, asked.position, request.max_bytes)
         if not answer.error_code:
-            key, now_ms = ReplicaKey(request.replica_id, asked.replica_directory_id), self._now_ms()
+            key = ReplicaKey(request.replica_id, asked.replica_directory_id)
+            now_ms = self._now_ms()
             quorum.raft.on_replica_contact(key, now_ms)
             if key in self._readers or len(self._readers) < SNAPSHOT_READERS_MAX:
                 self._readers[key] = _SnapshotReader(id, now_ms)
@@ -284,7 +291,9 @@ class QuorumRequestHandler:
             return ErrorCode.KAFKA_STORAGE_ERROR
         if not 0 <= position < size:
             return ErrorCode.POSITION_OUT_OF_RANGE
-        answer.snapshot_id, answer.size, answer.position = fetch_snapshot.SnapshotId(*id), size, position
+        answer.snapshot_id = fetch_snapshot.SnapshotId(*id)
+        answer.size = size
+        answer.position = position
         answer.unaligned_records = piece
         return ErrorCode.NONE
 
@@ -293,7 +302,8 @@ class QuorumRequestHandler:
 
         The downloaded snapshot stays in use until the replica reaches the offset of the newest snapshot.
         """
-        newest, reader = self._quorum.snapshot, self._readers[key]
+        newest = self._quorum.snapshot
+        reader = self._readers[key]
         if newest is None or offset >= newest.offset:
             del self._readers[key]
         else:

@@ -264,7 +264,8 @@ class VoterChangeHandler:
 
     def _end(self, refusal: Refusal | None) -> None:
         """End the pending voter change, and respond with `refusal` or, if that is None, with success."""
-        change, self._change = self._change, None
+        change = self._change
+        self._change = None
         if change is not None:
             change.answer.complete(_answer(change.response, refusal))
 

@@ -131,7 +131,9 @@ class FetchSession:
 
     def update(self, topics: list[FetchTopic], forgotten: list[ForgottenTopic]) -> None:
         """Apply an incremental request: new offsets, added and forgotten partitions."""
-        partitions, due, by_id = self.partitions, self.due, self.by_id
+        partitions = self.partitions
+        due = self.due
+        by_id = self.by_id
         for topic in topics:
             name = topic.topic_id if by_id else topic.topic
             for asked in topic.partitions:
@@ -156,7 +158,8 @@ class FetchSession:
 
     def has_any(self, topics: list[FetchTopic]) -> bool:
         """Return whether the session includes any partition of `topics`."""
-        partitions, by_id = self.partitions, self.by_id
+        partitions = self.partitions
+        by_id = self.by_id
         return any(
             (topic.topic_id if by_id else topic.topic, part.partition) in partitions
             for topic in topics
@@ -215,7 +218,8 @@ class FetchSession:
 
     def mark_records_sent(self, part: SessionPartition, high_watermark: int, log_start_offset: int) -> None:
         """Record the offsets that were sent with a partition's records, and move it to the end of the order."""
-        part.high_watermark, part.log_start_offset = high_watermark, log_start_offset
+        part.high_watermark = high_watermark
+        part.log_start_offset = log_start_offset
         self._turn = part.turn = self._turn + 1
 
     @property

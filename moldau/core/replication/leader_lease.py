@@ -56,7 +56,8 @@ class LeaderLease:
         Read `now_ms` from the clock. Do not use the time cached at the last tick, which is stale if the process has
         been suspended since.
         """
-        in_sync, expired_ms = partition.in_sync, now_ms - self._duration_ms
+        in_sync = partition.in_sync
+        expired_ms = now_ms - self._duration_ms
         if in_sync is None:  # no other replica could lead
             return True
         if self._confirmed_ms > expired_ms or in_sync.confirmed_ms > expired_ms:

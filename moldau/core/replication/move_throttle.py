@@ -14,7 +14,9 @@ from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import ReplicationThrottle
 
 CREDIT_MS = 200  # unused allowance is kept this long, because throttles are checked only every 100 ms
-PIECES_PER_SECOND, PIECE_BYTES_MIN, PIECE_BYTES_MAX = 200, 64 * KIB, 10 * MIB
+PIECES_PER_SECOND = 200
+PIECE_BYTES_MIN = 64 * KIB
+PIECE_BYTES_MAX = 10 * MIB
 
 
 class MoveThrottle:
@@ -24,7 +26,8 @@ class MoveThrottle:
         self.moves: dict[tuple[bytes, int], PartitionImage] = {}
         self._node_id = node_id
         self._rate = 0
-        self._sending, self._receiving = ReplicationThrottle(CREDIT_MS), ReplicationThrottle(CREDIT_MS)
+        self._sending = ReplicationThrottle(CREDIT_MS)
+        self._receiving = ReplicationThrottle(CREDIT_MS)
         self._ends: dict[tuple[bytes, int], EndMark] = {}  # each partition's log end at the last `allow_produced`
 
     @property
@@ -62,7 +65,8 @@ class MoveThrottle:
 
     def allow_produced(self, leader: LocalReplica, now_ms: int) -> None:
         """Let the leader send extra bytes: as many as were produced to the partition since the last call."""
-        key, end = (leader.topic_id, leader.index), leader.log.end_mark
+        key = (leader.topic_id, leader.index)
+        end = leader.log.end_mark
         produced = leader.log.bytes_since(self._ends.get(key, end))
         self._ends[key] = end
         if produced:

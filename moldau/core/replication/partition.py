@@ -123,7 +123,8 @@ class Partition(LocalReplica):
         rules = None if self.internal else record_rules_for(config)
         gate = self.gate
         if gate is not None and (rules is not None or gate.waiting):
-            gate.config, gate.rules = config, rules
+            gate.config = config
+            gate.rules = rules
         else:
             self.gate = None if rules is None else ValidationQueue(gates, f"{self.topic}-{self.index}", config, rules)
 
@@ -161,7 +162,8 @@ class Partition(LocalReplica):
 
     def would_skip_damage(self, offset: int) -> bool:
         """Return whether a consumer at `offset` would skip records that only other replicas still have."""
-        damage, in_sync = self.log.damage, self.in_sync
+        damage = self.log.damage
+        in_sync = self.in_sync
         if damage is None or damage.kind is DamageKind.CORRUPT:  # no check needed: reads stop at a corrupt batch
             return False
         is_replaceable = in_sync is not None and len(in_sync.isr) > 1
@@ -172,7 +174,8 @@ class Partition(LocalReplica):
 
     def advance(self) -> None:
         """Advance the high watermark after a change of the ISR or of a replica's offset."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is None or overseer is None:
             self.guarded = self.internal
             self._advance(self.own_end)
@@ -191,14 +194,16 @@ class Partition(LocalReplica):
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start_offset: int) -> None:
         """Record a follower's fetch from `offset`, and update the ISR and the high watermark accordingly."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is None or overseer is None or follower not in in_sync.followers:
             return
         progress = in_sync.followers[follower]
         if broker_epoch != UNKNOWN and broker_epoch < progress.broker_epoch:
             return  # ignore a delayed request that the follower sent before it restarted
         before = progress.end_offset
-        progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
+        progress.broker_epoch = broker_epoch
+        progress.start_offset = start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
         # A follower that repeats the same fetch may be rejecting corrupt data, so verify the data.
         if progress.repeats == SUSPICIOUS_REPEATS:
@@ -218,7 +223,8 @@ class Partition(LocalReplica):
 
     def maybe_expand_isr(self) -> None:
         """Propose adding a caught-up follower to the ISR."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is not None and overseer is not None and len(in_sync.isr) < len(in_sync.replicas):
             change = in_sync.expansion(self.high_watermark)
             if change is not None:
@@ -226,7 +232,8 @@ class Partition(LocalReplica):
 
     def add_successor(self, follower: int, broker_epoch: int) -> bool:
         """Propose an ISR that lets `follower` take over as leader. Return False if that is not possible yet."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is None or overseer is None:
             return False
         change = in_sync.with_successor(follower, broker_epoch, overseer.now_ms)
@@ -236,7 +243,8 @@ class Partition(LocalReplica):
 
     def maybe_shrink_isr(self) -> None:
         """Propose removing followers from the ISR that have lagged for too long."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is not None and overseer is not None:
             change = in_sync.shrink_lagging(self.log.written_offset, overseer.now_ms, overseer.isr_timeouts.lag_max_ms)
             if change is not None:
@@ -244,7 +252,8 @@ class Partition(LocalReplica):
 
     def maybe_remove_silent(self) -> None:
         """Propose removing followers from the ISR that have stopped fetching while acknowledgements wait."""
-        in_sync, overseer = self.in_sync, self._isr_support
+        in_sync = self.in_sync
+        overseer = self._isr_support
         if in_sync is None or overseer is None or not self._committed_waits:
             return
         least = self._min_isr(in_sync)
@@ -375,7 +384,8 @@ class Partition(LocalReplica):
 
     def on_written(self) -> None:
         """Complete the requests that waited for the write, wake the followers, and update the high watermark."""
-        written, in_sync = self.log.written_offset, self.in_sync
+        written = self.log.written_offset
+        in_sync = self.in_sync
         waits = self._written_waits
         if waits:
             self._written_waits = [wait for wait in waits if wait[0] > written]

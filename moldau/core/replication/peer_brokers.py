@@ -61,7 +61,8 @@ class PeerBrokers:
         self._brokers: Mapping[int, BrokerImage] = {}
         self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
         self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)
-        self._leader_throttle, self._follower_throttle = ReplicationThrottle(), ReplicationThrottle()
+        self._leader_throttle = ReplicationThrottle()
+        self._follower_throttle = ReplicationThrottle()
         self.move_throttle = MoveThrottle(node_id)
 
     @property
@@ -107,7 +108,8 @@ class PeerBrokers:
 
         The follower must be in sync, be in the consumer's rack, and have the requested offset.
         """
-        in_sync, brokers = partition.in_sync, self._brokers
+        in_sync = partition.in_sync
+        brokers = self._brokers
         here = brokers.get(self._reader.node_id)
         if not self.config.replica_selector or in_sync is None or here is None or here.rack == rack:
             return UNKNOWN
@@ -138,9 +140,11 @@ class PeerBrokers:
         place = (follower.leader, follower.synced_only, follower.is_moving)
         fetcher = self._fetchers.get(place)
         if fetcher is None:
-            purpose, config = SYNCED if follower.synced_only else PAGE_CACHE, self.config
+            purpose = SYNCED if follower.synced_only else PAGE_CACHE
+            config = self.config
             if follower.is_moving:
-                purpose, config = f"{purpose}-moves", replace(config, fetch_wait_max_ms=MOVE_WAIT_MS)
+                purpose = f"{purpose}-moves"
+                config = replace(config, fetch_wait_max_ms=MOVE_WAIT_MS)
             send = partial(self.send, follower.leader, purpose)
             fetcher = self._fetchers[place] = ReplicaFetcher(
                 follower.leader, send, self._reader, config, self._own_throttle_of

@@ -84,7 +84,8 @@ class ReplicaRepairs:
 
     def _step(self, image: MetadataImage, key: Key) -> None:
         """Take the next step in the repair or leadership handover of one replica, based on the metadata."""
-        topic, index = image.topics_by_id.get(key[0]), key[1]
+        topic = image.topics_by_id.get(key[0])
+        index = key[1]
         if topic is None or index >= len(topic.partitions) or self._node_id not in topic.partitions[index].replicas:
             self._forget(key)
             return

@@ -213,7 +213,8 @@ class ReplicaManager:
             for directory in self.directories.all:
                 directory.vanished.clear()  # so that a later topic of the same name is not reported as lost
         if self._unassigned:
-            placed, self._unassigned = self._unassigned, {}
+            placed = self._unassigned
+            self._unassigned = {}
             if self.on_directories_assigned is not None:
                 self.on_directories_assigned(placed)
 
@@ -286,7 +287,8 @@ class ReplicaManager:
         removed tombstones since. In the second, the leader has changed while the replica was first being copied. The
         new leader may have removed the tombstones for values that the replica has already copied.
         """
-        earlier, first_copies = () if before is None else before.partitions, self._first_copies.keys
+        earlier = () if before is None else before.partitions
+        first_copies = self._first_copies.keys
         if before is None and self.peers is not None and self._config_of(image, topic.name).compacted:
             for index in range(len(topic.partitions)):
                 if (stored := self.directories.get(topic.name, index)) is not None and not stored.offline:
@@ -528,7 +530,8 @@ class ReplicaManager:
 
         If `prepare` raises, the replica gets an empty log at offset 0 instead.
         """
-        image, key = self._image, (replica.topic_id, replica.index)
+        image = self._image
+        key = (replica.topic_id, replica.index)
         if image is None:
             return
         if isinstance(replica, Partition):
@@ -551,7 +554,9 @@ class ReplicaManager:
 
     def _replace_damaged(self, key: tuple[bytes, int]) -> None:
         """Set a follower's files aside, and copy the partition from the beginning."""
-        follower, image, peers = self.followed[key], self._image, self.peers
+        follower = self.followed[key]
+        image = self._image
+        peers = self.peers
         home = self.directories.directory_of(follower.topic, follower.index)
         if home is None or image is None or peers is None or follower.log.writes.in_flight is not None:
             return  # the log is being written or moved, so the next check tries again
@@ -581,7 +586,8 @@ class ReplicaManager:
         """
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
-        internal, gates = topic.name in INTERNAL_TOPICS, self.validation_queues
+        internal = topic.name in INTERNAL_TOPICS
+        gates = self.validation_queues
         partition = Partition(partition_log, state.leader_epoch, internal=internal, gates=gates, refused=self.refused)
         self._update_replication(partition, state, partition_log.replica.last_watermark)
         home = self.directories.directory_of(topic.name, index)
@@ -634,7 +640,8 @@ class ReplicaManager:
         """
         partition_log = self._open_log(image, topic, index, state)
         partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
-        config, damage = partition_log.config, partition_log.damage
+        config = partition_log.config
+        damage = partition_log.damage
         if damage and config.mirror and config.compacted and damage == final_gap(damage.start, damage.end):
             partition_log.clear_damage()  # the gap comes from the mirror's source, so all replicas have it
         home = self._vanished_from(topic, index, state)

@@ -14,7 +14,8 @@ ALL = ("*",)
 # fetch waits half a second (replica.fetch.wait.max.ms). Without the saved credit, a follower would get only one
 # response per half second, however high the rate is.
 CREDIT_MS = 1000
-LEADER_RATE, FOLLOWER_RATE = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
+LEADER_RATE = "leader.replication.throttled.rate"
+FOLLOWER_RATE = "follower.replication.throttled.rate"
 
 # These are dynamic configs only.
 RATES = {
@@ -46,7 +47,8 @@ class ReplicationThrottle:
     def rate(self, rate: int) -> None:
         # Cancel the current wait, because a wait that was computed for a low rate can last for hours.
         if rate != self._rate:
-            self._rate, self._free_at_ms = rate, 0
+            self._rate = rate
+            self._free_at_ms = 0
 
     def adjust(self, rate: int) -> None:
         """Change the rate, but keep the current wait."""

@@ -102,7 +102,8 @@ class BrokerServer:
 
     async def _start(self) -> None:
         """Create the node's components, load the metadata, and then start alone or join the cluster."""
-        env, config = self.env, self.configs.broker
+        env = self.env
+        config = self.configs.broker
         formatter = create_formatter(config, env.files, env.clock, env.random)
         self.directories, identity = open_directories(config, formatter, env.log_directory)
         known = {**options(), **described_listener_options(self.configs.given), **dynamic_tls_options(self.configs.tls)}
@@ -157,7 +158,9 @@ class BrokerServer:
 
     def _make_replica_manager(self) -> ReplicaManager:
         """Create the replica manager and connect it to the node's other components."""
-        env, config, lifecycle = self.env, self.configs.broker, self.member.lifecycle
+        env = self.env
+        config = self.configs.broker
+        lifecycle = self.member.lifecycle
         replicas = ReplicaManager(config.node_id, self.directories, self.live.view.log_config)
         replicas.validation_queues = ValidationQueues(env.recoder, env.clock, config.recoder_bytes_max)
         replicas.turns = LoopTimeBudget(env.clock.monotonic_ms, env.soon)
@@ -244,7 +247,8 @@ class BrokerServer:
         replica can be incomplete. If records are lost as a result, write a notice to a marker file and raise
         StorageError. Each later start fails too, until the operator deletes that file.
         """
-        image, files = self.controller.image, self.env.files
+        image = self.controller.image
+        files = self.env.files
         self.storage.keep_unassigned_partitions()
         self.replicas.incomplete = restored_node.incomplete_replicas(backup, image, self.configs.broker.node_id)
         notice = restored_node.loss_notice(image, self.replicas.incomplete)
@@ -300,7 +304,8 @@ class BrokerServer:
 
     def _start_ticking(self) -> None:
         """Start the timer that drives the periodic work of all components."""
-        handling, listeners = self.handling, self.listeners
+        handling = self.handling
+        listeners = self.listeners
         status_log = StatusLog(self.configs.broker.status_log_interval_ms, self._status)
         # Separate callbacks, so that one that fails does not block the others.
         ticks: list[Callable[[int], None]] = [connections.tick for connections in listeners.all]
@@ -392,7 +397,8 @@ class BrokerServer:
         Half of the shutdown timeout is allowed for draining, and the other half for flushing to disk. `keep=False`
         means that the data is about to be removed, so no time is spent on preparing the next start.
         """
-        now_ms, clients = self.env.clock.monotonic_ms, self.listeners.clients
+        now_ms = self.env.clock.monotonic_ms
+        clients = self.listeners.clients
         allowed_ms = self.configs.broker.shutdown_timeout_ms
         deadline_ms = now_ms() + allowed_ms
         await self.member.leave(allowed_ms // 2)

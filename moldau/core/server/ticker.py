@@ -33,7 +33,8 @@ class Ticker:
 
     def start(self) -> None:
         """Schedule the next tick: after the usual interval, or earlier if a deadline requires it."""
-        now_ms, wanted_ms = self.clock.monotonic_ms(), self.next_due_ms()
+        now_ms = self.clock.monotonic_ms()
+        wanted_ms = self.next_due_ms()
         wait_ms = INTERVAL_MS if wanted_ms is None else min(INTERVAL_MS, max(wanted_ms - now_ms, SHORTEST_MS))
         self.due_ms = now_ms + wait_ms
         self.handle = self.loop.call_later(wait_ms / 1000, self._due)

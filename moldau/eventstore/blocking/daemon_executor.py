@@ -51,7 +51,8 @@ class NativeExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         for future in self._unfinished.copy() if cancel_futures else ():
             future.cancel()
-        workers, self._workers = self._workers, []
+        workers = self._workers
+        self._workers = []
         for _ in workers:
             self._jobs.put(None)
         for worker in workers if wait else ():
@@ -66,7 +67,8 @@ class DaemonExecutor(NativeExecutor):
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a function in a worker thread or, under gevent, in a greenlet of the main thread."""
-        hub, pid = main_hub(), os.getpid()
+        hub = main_hub()
+        pid = os.getpid()
         if hub is None:
             return super().submit(fn, *args, **kwargs)
         future: Future[T] = Future()

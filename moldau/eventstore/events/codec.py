@@ -76,7 +76,8 @@ class EventCodec:
                 tag = tag_of(kind)
                 # Older events may have been stored with the msgspec tag as their type name.
                 if tag is not None and tag not in self._classes and tag not in upcast:
-                    self._named[tag], self._classes[tag] = self._named[name], kind
+                    self._named[tag] = self._named[name]
+                    self._classes[tag] = kind
         self._tags = frozenset(self._tagged.values())
         self._with_factories = frozenset(filter(has_factories, self.names))
         self._only_tagged = len(self._tagged) == len(self.names)
@@ -177,7 +178,8 @@ class EventCodec:
 
         Raise UnknownEvent if it matches no type, and KeyMissing if it is still encrypted.
         """
-        name, data = stored.type, stored.data
+        name = stored.type
+        data = stored.data
         if data[:_ENCRYPTED_BYTES] == _ENCRYPTED:  # measurably faster than startswith
             raise KeyMissing(f"{place_of(stored)} has encrypted personal fields: open the store with `keys`")
         try:

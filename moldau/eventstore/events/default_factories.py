@@ -70,10 +70,12 @@ def varying_default(event: Any, tree: Any) -> str | None:
         # These are the fields that pydantic did not fill with defaults. Fields set by validators are included.
         supplied = getattr(value, "__pydantic_fields_set__", None)
         for name, keys, factory in watched:
-            present, inner = members is None, None if keys else tree
+            present = members is None
+            inner = None if keys else tree
             for key in keys:
                 if members and key in members:
-                    present, inner = True, members[key]
+                    present = True
+                    inner = members[key]
             if present if supplied is None else name in supplied:
                 if type(member := getattr(value, name, None)) not in ATOMS:
                     pending.append((member, inner))
@@ -123,7 +125,8 @@ def _watched(kind: Any) -> tuple[_Watched, ...] | None:
 @functools.lru_cache(maxsize=4096)
 def _needed_keys(kind: Any) -> frozenset[Any] | None:
     """Return the JSON keys of the fields with default factories, or None if nested objects have factories too."""
-    fields, factories = resolved_fields(kind) or (), _factories(kind)
+    fields = resolved_fields(kind) or ()
+    factories = _factories(kind)
     if any(has_factories(field.annotation) for field in fields):
         return None
     return frozenset(field.key for field in fields if field.name in factories)

@@ -72,7 +72,8 @@ class NamedType:
             self.json = TypedJson[Any](kind, discreet=discreet)
         except (TypeError, NameError) as error:
             raise TypeError(f"events: {kind.__name__} cannot be stored as JSON: {error}") from None
-        self._name, self._tag_field = name, tag_field
+        self._name = name
+        self._tag_field = tag_field
         self._head = msgspec.json.encode({tag_field: name})[:-1]
         self._fields_head = self._head + b","
         self._wrapped_head = self._head + f',"{WRAPPED}":'.encode()

@@ -97,8 +97,10 @@ def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
     """
     if not any(_markers(annotation, set(), deep=False)):
         return None
-    where, annotation = f"{owner.__name__}.{field.name}", resolved(annotation)
-    origin, arguments = get_origin(annotation), get_args(annotation)
+    where = f"{owner.__name__}.{field.name}"
+    annotation = resolved(annotation)
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if origin is Annotated:
         marker = next((extra for extra in arguments[1:] if isinstance(extra, Personal)), None)
         if marker is None:

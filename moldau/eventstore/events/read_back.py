@@ -65,7 +65,9 @@ def is_plain(given: Any, read: Any) -> bool:
     It may contain only scalars, lists, tuples and structs without personal fields. Each container must have the same
     class in the decoded copy, `read`.
     """
-    pending, kind, values = [(given, read)], None, None
+    pending = [(given, read)]
+    kind = None
+    values = None
     for value, twin in pending:
         if type(value) is not kind:
             if type(value) in ATOMS:
@@ -182,7 +184,8 @@ def _class_change(given: Any, read: Any) -> str | None:
 
     The object can lose a field, or the encryption of a personal field.
     """
-    kind, declared = given.__class__, read.__class__
+    kind = given.__class__
+    declared = read.__class__
     fields = resolved_fields(kind)
     # Skip this check for pydantic models, which can accept other keys as aliases or extra fields.
     if isinstance(given, dict) and not hasattr(read, "__pydantic_fields__"):
@@ -191,7 +194,8 @@ def _class_change(given: Any, read: Any) -> str | None:
             return _LOST_KEYS
     if fields is not None:
         kept = resolved_fields(declared) or ()
-        names, keys = {field.name for field in kept} | _undeclared(read), {field.key for field in kept}
+        names = {field.name for field in kept} | _undeclared(read)
+        keys = {field.key for field in kept}
         for name in [*(field.name for field in fields if field.key not in keys), *sorted(_undeclared(given))]:
             if name not in names:
                 # Hide the name of an extra field, because the name itself may be personal data.
@@ -234,7 +238,8 @@ def unprotected_class(event: Any, *, encrypted: bool) -> str | None:
     `encrypted` means that the event's type declares personal fields. All fields that are marked as personal are then
     encrypted, except inside classes that have a custom codec.
     """
-    pending, classes = [event], set[Any]()
+    pending = [event]
+    classes = set[Any]()
     while pending:
         value = pending.pop()
         kind: Any = type(value)

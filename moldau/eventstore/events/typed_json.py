@@ -51,9 +51,11 @@ class TypedJson(Generic[T]):
         self._load: Callable[[bytes], Any]
         if pydantic or is_pydantic(kind):
             adapter = _PydanticJson(kind)
-            self._dump, self._load = adapter.dump, adapter.load
+            self._dump = adapter.dump
+            self._load = adapter.load
         else:
-            self._dump, self._load = ENCODER.encode, msgspec.json.Decoder(described(kind), dec_hook=decode_hook).decode
+            self._dump = ENCODER.encode
+            self._load = msgspec.json.Decoder(described(kind), dec_hook=decode_hook).decode
 
     def encode(self, value: T) -> bytes:
         """Return a value's JSON. Raise JsonMismatch if it would not decode to an equal value."""

@@ -60,7 +60,10 @@ class Upcasters:
                 )
         for name, function in functions.items():
             require_sync(function, f"the upcaster of {name!r}")
-        self._functions, self._names, self._tag_field, self._decode = functions, names, tag_field, decode
+        self._functions = functions
+        self._names = names
+        self._tag_field = tag_field
+        self._decode = decode
         self._targets = {*names.values(), *functions}
         self._models_with_factories = {kind for kind in names if is_pydantic(kind) and has_factories(kind)}
 
@@ -70,7 +73,8 @@ class Upcasters:
         Raise UpcastFailed for an invalid result. The upcaster's own exceptions may quote personal values. With
         `discreet`, those exceptions are replaced by UpcastFailed too.
         """
-        result, chain = self._call(name, data, discreet), (*earlier, name)
+        result = self._call(name, data, discreet)
+        chain = (*earlier, name)
         if isinstance(result, list):
             converted = Split()
             for item in result:
@@ -116,7 +120,8 @@ class Upcasters:
 
     def _from_dict(self, fields: dict[str, Any], chain: tuple[str, ...], discreet: bool) -> Any:
         """Decode a dict that an upcaster returned. If the dict's type is also retired, call the next upcaster."""
-        name, target = chain[-1], fields.get(self._tag_field)
+        name = chain[-1]
+        target = fields.get(self._tag_field)
         if not isinstance(target, str) or target not in self._targets:
             detail = "" if discreet or target is None else f" (it is {target!r})"
             raise UpcastFailed(

@@ -45,7 +45,8 @@ class LiveFeed:
     ) -> AsyncGenerator[list[Recorded]]:
         """Yield a subscriber's events without end, in lists that cover at most `size` records."""
         position = self._parts.begin(after)
-        offsets, anchors = list(position.offsets), list(position.anchors)
+        offsets = list(position.offsets)
+        anchors = list(position.anchors)
         reader = self._reader = self._reader or SharedReader(self._parts)
         try:
             reader.add(subscriber, position)
@@ -75,8 +76,10 @@ class LiveFeed:
 
         In a store with personal data, each list covers one record, because a key can be destroyed between any two.
         """
-        parts, anchors = self._parts, base.anchors
-        before, after = base.offsets[: chunk.partition], base.offsets[chunk.partition + 1 :]
+        parts = self._parts
+        anchors = base.anchors
+        before = base.offsets[: chunk.partition]
+        after = base.offsets[chunk.partition + 1 :]
         done = 0
         while done < len(chunk.events):
             if len(chunk.events) > size:

@@ -35,7 +35,9 @@ class SharedReader:
 
     def add(self, subscriber: Subscriber, position: Position) -> None:
         """Start to fill a subscriber's buffer from `position`, in the partitions that hold its streams."""
-        log, streams, anchors = self._live_log, subscriber.streams, position.anchors
+        log = self._live_log
+        streams = subscriber.streams
+        anchors = position.anchors
         self.subscribers += 1
         for partition in range(log.partitions) if streams is None else set(map(log.partition_of, streams)):
             if partition not in self._partitions:

@@ -51,11 +51,13 @@ class BrokerChecks:
         The append has a wrong version and a malformed `moldau.expect` header. A broker that supports the header
         mentions it in its error message. Raise StoreError if the append is accepted.
         """
-        topic, number = self._topic, 0
+        topic = self._topic
+        number = 0
         while partition_of_stream(f"{CANARY}-{number}".encode(), len(topic.leaders)) != partition:
             number += 1
         write = StreamWrite(f"{CANARY}-{number}", 1, [EncodedEvent(CANARY, b"{}")])
-        batch, leader = checked_batch(partition, [write], {write.stream: -1}, ""), topic.leaders[partition]
+        batch = checked_batch(partition, [write], {write.stream: -1}, "")
+        leader = topic.leaders[partition]
         try:
             await topic.append(partition, batch.data)
         except KafkaError as error:

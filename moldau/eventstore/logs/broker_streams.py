@@ -202,7 +202,8 @@ class BrokerStreams:
         self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0
     ) -> FetchedStreams | None:
         """Send stream queries to the leader, with retries. Return None if it does not support them."""
-        topic, losses = self._topic, self._losses
+        topic = self._topic
+        losses = self._losses
 
         async def attempt() -> FetchedStreams | None:
             """Fetch event streams from a partition, checking the partition for lost events first if necessary."""
@@ -238,14 +239,17 @@ class BrokerStreams:
         # Fail the queued calls here, because a sender that is cancelled before it starts runs no cleanup.
         for queue in self._queued.values():
             _fail(queue, self._closed())
-        self._senders, self._queued = {}, {}
-        local, self._local = self._local, None
+        self._senders = {}
+        self._queued = {}
+        local = self._local
+        self._local = None
         if local is not None:
             local.close()
 
 
 def _encode(query: StreamQuery) -> StreamQueryData:
-    after, limit = min(max(query.after, 0), LONG_MAX), min(max(query.limit, 0), INT_MAX)
+    after = min(max(query.after, 0), LONG_MAX)
+    limit = min(max(query.limit, 0), INT_MAX)
     upto = -1 if query.upto is None else min(max(query.upto, 0), LONG_MAX)
     return StreamQueryData(query.stream.encode(), after, upto, limit, query.backwards, query.id.encode())
 
@@ -259,7 +263,8 @@ def _fail(calls: Sequence[_Call], error: Exception) -> None:
 def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams | None) -> list[_Call]:
     """Split the response to a combined request among the waiting calls. Return the calls that it had no room for."""
     events = {} if fetched is None else _events_of(partition, fetched, [q for call in calls for q in call.queries])
-    left, start = [], 0
+    left = []
+    start = 0
     for call in calls:
         results = () if fetched is None else fetched.results[start : start + len(call.queries)]
         start += len(call.queries)
@@ -320,7 +325,8 @@ def _select(query: StreamQuery, version: int, events: Sequence[StoredEvent]) -> 
     """
     if not events or query.limit <= 0 or version == DELETED_VERSION:
         return []
-    after, upto = query.after, version if query.upto is None else min(query.upto, version)
+    after = query.after
+    upto = version if query.upto is None else min(query.upto, version)
     selected = [event for event in (reversed(events) if query.backwards else events) if after < event.version <= upto]
     del selected[query.limit :]
     if selected and abs(selected[-1].version - selected[0].version) >= len(selected):

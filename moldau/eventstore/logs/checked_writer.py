@@ -77,7 +77,9 @@ class CheckedWriter:
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         """Append events to a stream at version `expected`, and return the offset of the first event."""
-        partition, begun, failure = self.log.partition_of(stream), time.monotonic(), None
+        partition = self.log.partition_of(stream)
+        begun = time.monotonic()
+        failure = None
         data = encode_append(stream, expected, events, id, time.time_ns() // 1_000_000, trace)
         losses = self.watch.losses
         if self._broker.checks_versions and self.watch.is_verified(partition):
@@ -98,7 +100,8 @@ class CheckedWriter:
         async def attempt() -> int:
             """Try once to append the batch. The first call instead raises the error of an earlier attempt, if any."""
             nonlocal failure
-            first, failure = failure, None
+            first = failure
+            failure = None
             if first is not None:
                 raise (batch.conflict(first) if isinstance(first, KafkaError) else None) or first
             await self._broker.require_versions(batch.partition)
@@ -141,7 +144,9 @@ class CheckedWriter:
         If the response to the first attempt was lost, the retry conflicts with the events that were already stored. The
         commit's id is then looked up, to find out whether the first attempt succeeded.
         """
-        (batch,), sent, losses = plan.writes, 0, self.watch.losses
+        (batch,) = plan.writes
+        sent = 0
+        losses = self.watch.losses
 
         async def attempt() -> int | Conflict:
             """Try once to append a commit's only batch. Return its offset, or the version conflict."""
@@ -179,8 +184,10 @@ class CheckedWriter:
         """
         if self._producers is None:
             self._producers = ProducerPool(self.connection, self.topic, admit=self.admit, size=self.producers_max)
-        producers, loop = self._producers, asyncio.get_running_loop()
-        deadline, losses = loop.time() + self.connection.timeout_s, self.watch.losses
+        producers = self._producers
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self.connection.timeout_s
+        losses = self.watch.losses
 
         async def attempt() -> Mapping[int, int] | Conflict | _CommitInDoubt:
             """Try once to commit the planned writes in a Kafka transaction, and return the outcome."""
@@ -273,6 +280,7 @@ class CheckedWriter:
 
     async def close(self) -> None:
         """Close the transactional producers. The topic owns all other connections."""
-        producers, self._producers = self._producers, None
+        producers = self._producers
+        self._producers = None
         if producers is not None:
             await producers.close()

@@ -68,7 +68,8 @@ def _by_stream(records: Sequence[StoredEvent]) -> dict[str, StoredEvent]:
 
 async def read_list(log: EventLog, partition: int, offset: int) -> Deletions:
     """Return the streams that were deleted at `offset` or later, by reading the partition's list backwards."""
-    query, streams = StreamQuery(list_name(partition), limit=1, backwards=True), dict[str, StoredEvent]()
+    query = StreamQuery(list_name(partition), limit=1, backwards=True)
+    streams = dict[str, StoredEvent]()
     (page,) = await log.read_streams([query])
     end_offset = page.end_offset
     while later := [record for record in page.events if record.offset >= offset]:
@@ -99,12 +100,19 @@ class ListScanner:
         The result is cached, so a reader that calls this for every page scans the log only once. Errors of
         `AsyncTopic.fetch` are passed on.
         """
-        topic, partition, key = self._topic, self._partition, list_name(self._partition).encode()
-        end, start = await topic.end(partition), await topic.start(partition)
+        topic = self._topic
+        partition = self._partition
+        key = list_name(self._partition).encode()
+        end = await topic.end(partition)
+        start = await topic.start(partition)
         interruptions, first, (streams, scanned) = self._known
         if interruptions != topic.interruptions or not first <= offset <= scanned:
-            interruptions, first, streams, scanned = topic.interruptions, offset, {}, offset
-        streams, scanned = dict(streams), max(scanned, start)
+            interruptions = topic.interruptions
+            first = offset
+            streams = {}
+            scanned = offset
+        streams = dict(streams)
+        scanned = max(scanned, start)
         while scanned < end and (fetched := await topic.fetch(partition, scanned)).next_offset > scanned:
             for batch in fetched.batches:
                 if batch.codec or key in bytes(batch.data()):

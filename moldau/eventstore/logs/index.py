@@ -59,7 +59,8 @@ class StreamIndex:
         """Open the SQLite index of an event log. Empty the index if it belongs to another log or format."""
         self._database = sqlite3.connect(path, isolation_level=None, timeout=10)
         run = self._database.execute
-        self._path, self._identity = path, identity
+        self._path = path
+        self._identity = identity
         self._has_ids = False  # whether ids have an index
         run("PRAGMA fullfsync=ON")  # On macOS, a plain fsync does not flush the drive's cache.
         run("PRAGMA journal_mode=WAL")
@@ -156,7 +157,9 @@ class StreamIndex:
         versions: dict[str, int] = {}  # -1 for a corrupt stream
         has_faults = run("SELECT 1 FROM faults LIMIT 1").fetchone() is not None
         for event in events:
-            stream, version, problem = event.stream, event.version, ""
+            stream = event.stream
+            version = event.version
+            problem = ""
             current = versions.get(stream)
             if current is None:
                 current = versions[stream] = -1 if has_faults and self._fault(stream) else self._stored_version(stream)
@@ -169,7 +172,8 @@ class StreamIndex:
             if not problem and (
                 version in (current + 1, DELETED_VERSION) or (not current and 0 < version < _VERSION_MAX)
             ):
-                versions[stream], accepted[stream, version] = version, event
+                versions[stream] = version
+                accepted[stream, version] = event
             elif problem or not (0 < version <= current and self._is_copy(event, accepted.get((stream, version)))):
                 actual = f"version {version}" if version else "no moldau.version header"
                 problem = problem or f"has {actual} where version {current + 1} was due"

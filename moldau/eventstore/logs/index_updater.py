@@ -72,7 +72,8 @@ class IndexUpdater:
 
     async def _verify(self, partition: int) -> None:
         """Clear a partition's index if the log no longer has the last indexed event."""
-        interruptions, history = self._log.interruptions, self._index.history
+        interruptions = self._log.interruptions
+        history = self._index.history
         position, anchor = self._index.place(partition)
         if position and not await has_history(self._log, partition, position, anchor):
             # Start over, because another process has cleared a partition of the index.
@@ -85,12 +86,15 @@ class IndexUpdater:
 
     async def _read_to_end(self, partition: int) -> None:
         """Index a partition up to its current end. Raise StoreError if an open transaction blocks it too long."""
-        index, end, held = self._index, -1, 0
+        index = self._index
+        end = -1
+        held = 0
         while True:
             if self._verified.get(partition) != self._log.interruptions:
                 await self._verify(partition)
                 end = -1
-            history, position = index.history, index.position(partition)
+            history = index.history
+            position = index.position(partition)
             try:
                 page = await self._log.fetch(partition, position)
                 end = page.end_offset if end < 0 else end

@@ -78,7 +78,8 @@ class LossWatch:
 
     async def _check(self, partition: int) -> None:
         """Look up the partition's newest known batch, and count a loss if it is missing."""
-        interruptions, (offset, known) = self._topic.interruptions, self._newest.get(partition, (-1, 0))
+        interruptions = self._topic.interruptions
+        offset, known = self._newest.get(partition, (-1, 0))
         time_ms = known if isinstance(known, int) else next(iter(read_batches(known))).base_timestamp
         if offset >= 0 and not await self._has(partition, offset, time_ms):
             self.losses += 1

@@ -133,9 +133,11 @@ class MemoryLog:
 
     def _write(self, stream: str, events: Sequence[EncodedEvent], id: str, trace: str) -> int:
         """Store events, wake waiting readers, and return the first offset. The caller holds the lock."""
-        partition, stored = self.partition_of(stream), self._streams.setdefault(stream, [])
+        partition = self.partition_of(stream)
+        stored = self._streams.setdefault(stream, [])
         log = self._events[partition]
-        first, now_ms = len(log), self._now_ms()
+        first = len(log)
+        now_ms = self._now_ms()
         for new in events:
             version = DELETED_VERSION if new.type == DELETED_TYPE else len(stored) + 1
             time_ms, write_id = (new.time_ms, new.id) if isinstance(new, DatedEvent) else (now_ms, id)
@@ -148,7 +150,8 @@ class MemoryLog:
             stored.append(event)
             if write_id:
                 self._ids[stream, write_id] = IdMatch(version, event.offset)
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         for more, loop in waiting.items():
             with contextlib.suppress(RuntimeError):  # Ignore a reader whose event loop is closed.
                 loop.call_soon_threadsafe(more.set)

@@ -12,7 +12,9 @@ SCAN_BYTES = 64 << 20
 
 # The sizes of the scan windows, in offsets. A log can only be fetched forwards, so a backward scan reads a series of
 # windows, each earlier and larger than the last.
-_FIRST_WINDOW, _LARGEST_WINDOW, _GROWTH = 64, 4096, 4
+_FIRST_WINDOW = 64
+_LARGEST_WINDOW = 4096
+_GROWTH = 4
 
 
 class StreamSummary(NamedTuple):
@@ -82,12 +84,14 @@ class _PartitionScan:
         Return False if a limit ends the scan earlier.
         """
         high = await self._log.end(self._partition)
-        lowest, window = high - offsets_max, _FIRST_WINDOW
+        lowest = high - offsets_max
+        window = _FIRST_WINDOW
         while high > self._start_offset and len(self.found) < wanted:
             low = max(high - window, lowest, self._start_offset)
             if low >= high or not await self._read_window(low, high):
                 return False
-            high, window = low, min(window * _GROWTH, _LARGEST_WINDOW)
+            high = low
+            window = min(window * _GROWTH, _LARGEST_WINDOW)
         return True
 
     async def _read_window(self, offset: int, high: int) -> bool:

@@ -142,7 +142,8 @@ class TopicLog:
 
     async def create(self) -> None:
         """Create the topic if it is missing. Turn on conditional append if the brokers support it."""
-        topic, factor = self._topic, self._replication_factor
+        topic = self._topic
+        factor = self._replication_factor
         try:
             await create_topic(topic, self.partitions, factor, self._configs)
         except KafkaError as error:
@@ -185,7 +186,8 @@ class TopicLog:
     async def _check_settings(self) -> None:
         """Detect whether the brokers check versions, and validate the topic's settings and retention."""
         response = await self._describe()
-        name, values = self._topic.name, settings_in(response)
+        name = self._topic.name
+        values = settings_in(response)
         self.is_checked = values.get(CONDITION) == KEY_VERSION
         self.forced_epoch = int(values.get(FORCED_EPOCH, 0))
         if not self.is_checked:
@@ -222,9 +224,11 @@ class TopicLog:
 
     async def _first_record(self) -> StoredEvent | None:
         for partition in range(len(self._topic.leaders)):
-            offset, page = 0, await self.fetch(partition, 0)
+            offset = 0
+            page = await self.fetch(partition, 0)
             while not page.events and page.next_offset > offset:
-                offset, page = page.next_offset, await self.fetch(partition, page.next_offset)
+                offset = page.next_offset
+                page = await self.fetch(partition, page.next_offset)
             if page.events:
                 return page.events[0]
         return None
@@ -330,7 +334,9 @@ class TopicLog:
                     raise
                 first = await self._start_after_deletion(partition, offset)
                 fetched = await self._topic.fetch(partition, first)
-            events, traces, transactional = [], dict[int, str](), set[int]()
+            events = []
+            traces = dict[int, str]()
+            transactional = set[int]()
             for batch in fetched.batches:
                 if batch.is_transactional:
                     transactional.update(range(batch.base_offset, batch.next_offset))
@@ -365,7 +371,8 @@ class TopicLog:
         return await with_retries(call, self.connection.timeout_s)
 
     async def close(self) -> None:
-        kafka, self._kafka = self._kafka, None
+        kafka = self._kafka
+        self._kafka = None
         try:
             if kafka is not None:
                 await kafka.close()

@@ -109,7 +109,8 @@ class FieldEncryption:
         """
         if any(event.type == FORGOTTEN_TYPE and self._is_news(event) for event in events):
             await self.keyring.refresh(force=True)
-        revealed, used = list(events), set[str]()
+        revealed = list(events)
+        used = set[str]()
         encrypted = {at: _entries(event) for at, event in enumerate(events) if is_encrypted(event.data)}
         if encrypted:
             rows = await self.keyring.rows({entry.subject for entries in encrypted.values() for entry in entries})
@@ -149,7 +150,8 @@ class FieldEncryption:
 
         `events` is changed in place. Return the ids of the people whose values are still visible.
         """
-        codec, decoded = self._codec, {}
+        codec = self._codec
+        decoded = {}
         for at, stored in enumerate(events):
             kind = codec.class_of(stored.type)
             if kind is not None and kind not in codec.personal_types:
@@ -225,7 +227,8 @@ class FieldEncryption:
             ids = envelope.key_ids_of(sealed)
         except envelope.DAMAGED:
             raise damaged from None
-        rows, keys = await self.keyring.rows(ids), {}
+        rows = await self.keyring.rows(ids)
+        keys = {}
         for subject, id in ids.items():
             key = self.keyring.key_in(rows.get(subject), subject, id)
             if key is None:

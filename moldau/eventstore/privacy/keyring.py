@@ -103,7 +103,8 @@ class Keyring:
 
     async def close(self) -> None:
         self._leave_parent()
-        threads, self._threads = self._threads, None
+        threads = self._threads
+        self._threads = None
         if threads is None:
             return
         self._drop_cache()
@@ -133,7 +134,10 @@ class Keyring:
                         status = await self._catch_up(status)
                         if is_changed or status != self._status:
                             self._drop_cache()
-                    self._status, self._checked_at, force, age_max_s = status, asked_at, False, STALE_S
+                    self._status = status
+                    self._checked_at = asked_at
+                    force = False
+                    age_max_s = STALE_S
         except TimeoutError:
             raise self._timed_out() from None
 
@@ -144,7 +148,8 @@ class Keyring:
         """Return the key rows of the subjects, from the cache or the database. Unknown subjects are omitted."""
         await self.refresh()
         if not all(subject in self._rows for subject in subjects):
-            generation, asked_at = self.generation, self._now()
+            generation = self.generation
+            asked_at = self._now()
             known = {subject: self._rows[subject] for subject in subjects if subject in self._rows}
             loaded = await self._call(self._database.rows, [subject for subject in subjects if subject not in known])
             if known and (generation != self.generation or self._now() - asked_at > REFRESH_S):
@@ -229,7 +234,8 @@ class Keyring:
         """
         if self._bound:
             return
-        recorded, status = await self._ledger.database_id(), await self._call(self._database.status)
+        recorded = await self._ledger.database_id()
+        status = await self._call(self._database.status)
         id = None if status is None else status.id
         if recorded is None and not claim:
             return
@@ -253,7 +259,8 @@ class Keyring:
             # name on another cluster.
             return status
         identity = self._ledger.log.identity
-        applied, had_keys = status.applied if status.ledger == identity else 0, False
+        applied = status.applied if status.ledger == identity else 0
+        had_keys = False
         while True:
             subjects, last, total = await self._ledger.forgotten(applied)
             if total < applied:  # the broker was restored from a backup

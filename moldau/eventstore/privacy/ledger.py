@@ -65,7 +65,8 @@ class Ledger:
 
     async def record_forgotten(self, subject: str) -> None:
         """Add a person to the list of people whose data was erased, unless they are already listed."""
-        id, retries = hashlib.sha256(subject.encode()).hexdigest()[:32], ConflictRetries(_CONFLICT_TIMEOUT_S)
+        id = hashlib.sha256(subject.encode()).hexdigest()[:32]
+        retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
         while (head := await _read(self.log, StreamQuery(_FORGOTTEN, limit=0, id=id))).found is None:
             try:
                 await self.log.append(_FORGOTTEN, [_forgotten(subject)], head.version, id)

@@ -39,7 +39,8 @@ class Chunk(NamedTuple):
         for recorded in batch.events:
             parts.append(recorded)
             if recorded.is_last_part:
-                decoded[recorded.position.offsets[batch.stored[0].partition] - 1], parts = parts, []
+                decoded[recorded.position.offsets[batch.stored[0].partition] - 1] = parts
+                parts = []
         records = [(stored, decoded.get(stored.offset, ())) for stored in batch.stored]
         return cls(records, batch.position, batch.record_traces, batch.fetched)
 

@@ -34,7 +34,9 @@ class Input:
     """
 
     def __init__(self, store: Store, tables: Sequence[Table], handlers: Handlers, *, skip_deleted: bool) -> None:
-        self.store, self.codec, self._handlers = store, store.parts.codec, handlers
+        self.store = store
+        self.codec = store.parts.codec
+        self._handlers = handlers
         self.takes_records = handlers.takes_records
         self._skip_deleted = skip_deleted
         self._names = {**self.codec.names, Forgotten: FORGOTTEN_TYPE, Deleted: DELETED_TYPE}
@@ -90,7 +92,8 @@ class Input:
 
     async def decoded_again(self, chunk: Chunk) -> Chunk:
         """Return the chunk with freshly decoded events, because handlers may have changed them before a retry."""
-        parts, records = self.store.parts, list(chunk.records)
+        parts = self.store.parts
+        records = list(chunk.records)
         for index, (stored, events) in enumerate(records):
             if events:
                 (revealed,) = await parts.reveal([stored])

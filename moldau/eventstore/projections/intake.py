@@ -92,7 +92,8 @@ class Intake:
 
     def require_unaffected(self, input: Input, source: Source, marker: StoredEvent, deleted: Deleted) -> None:
         """Raise StoreError if the view may have applied an event of a deleted stream."""
-        partition, first = marker.partition, deleted.first_offset
+        partition = marker.partition
+        first = deleted.first_offset
         # Earlier releases did not record which types a view had applied. If such a release may have read the stream,
         # assume that it applied every type that has a handler.
         if first < source.unrecorded.get(partition, 0):
@@ -147,8 +148,10 @@ class Intake:
         `Deleted` and `Forgotten` events are never parked. Raise StoreError if `max_parked` would be exceeded.
         """
         topic_id = chunk.position.topic_id
-        source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
-        passed, parked = [], []
+        source = lineage.sources[topic_id]
+        streams = self.parked.streams(connection, topic_id)
+        passed = []
+        parked = []
         for record in chunk.records:
             stored, events = record
             if stored.type in (DELETED_TYPE, FORGOTTEN_TYPE):  # Never park these: erasure must not be delayed.

@@ -89,7 +89,8 @@ class Source(msgspec.Struct, omit_defaults=True):
         """
         if not records:
             return
-        partition, kept = records[0].partition, max(_RECENT_OFFSETS_MIN, RECENT_OFFSETS // len(position.offsets))
+        partition = records[0].partition
+        kept = max(_RECENT_OFFSETS_MIN, RECENT_OFFSETS // len(position.offsets))
         noted_end, text = self.recent.get(partition, (0, ""))
         end = min(position.offsets[partition], records[-1].offset + 1)
         start = max(noted_end, end - kept)

@@ -24,7 +24,8 @@ class LineageRow:
     """
 
     def __init__(self, view: str, version: int) -> None:
-        self._view, self._version = view, version
+        self._view = view
+        self._version = version
         self._row = (LINEAGE.c.name == view) & (LINEAGE.c.version == version)
         self._update = LINEAGE.update().where(self._row, LINEAGE.c.revision == bindparam("expected"))
         self.revision = ""

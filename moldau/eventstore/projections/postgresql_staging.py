@@ -56,7 +56,9 @@ class PostgreSQLStaging:
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         """Prepare to build the tables of a view's new version in the separate PostgreSQL schema `name`."""
-        self._connection, self._schema, self._tables = connection, name, tables
+        self._connection = connection
+        self._schema = name
+        self._tables = tables
         self._run = partial(run_sql, connection)
         self._path, default = self._query("SELECT current_setting('search_path'), current_schema()")[0]
         schemas = {connection.schema_for_object(table) or default for table in tables} or {default}
@@ -96,7 +98,9 @@ class PostgreSQLStaging:
 
     def replace(self, live: Sequence[str]) -> None:
         """Replace the live tables with the staged ones, keeping their grants and SQL views."""
-        home, staged, old = self._live_schema, self._schema, f"{self._schema}_old"
+        home = self._live_schema
+        staged = self._schema
+        old = f"{self._schema}_old"
         self._require_row_security(live)
         new = [tuple(row) for row in self._query(_OBJECTS, schema=staged)]
         wanted = {*new, *(("TABLE", name) for name in live)}
@@ -155,7 +159,8 @@ class PostgreSQLStaging:
     @contextmanager
     def _search_path(self) -> Iterator[None]:
         """Make table names resolve to the staging schema while the block runs."""
-        connection, set_path = self._connection, "SELECT set_config('search_path', :path, true)"
+        connection = self._connection
+        set_path = "SELECT set_config('search_path', :path, true)"
         original = connection.get_execution_options().get("schema_translate_map")
         self._query(set_path, path=f"{quoted(self._schema)}, {self._path}")
         if self._translated:

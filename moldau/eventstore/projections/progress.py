@@ -25,6 +25,7 @@ class Progress(NamedTuple):
 
 def estimate(first: Position, position: Position, end: Position, seconds: float) -> Progress:
     """Return the progress towards `end` of a run that took `seconds` to get from `first` to `position`."""
-    done, left = sum(position.offsets), position.lag(end)
+    done = sum(position.offsets)
+    left = position.lag(end)
     speed = (done - sum(first.offsets)) / seconds if seconds > 0 else 0
     return Progress(done, done + left, left / speed if speed > 0 else None)

@@ -68,7 +68,9 @@ class ProjectionStatus:
 
         `parked` is the total number of events that are set aside: failed events, and the events that wait behind them.
         """
-        self._position, self._retried, self._parked = position, None, parked
+        self._position = position
+        self._retried = None
+        self._parked = parked
         self._events += events
 
     def retrying(self, error: Exception) -> None:
@@ -93,19 +95,23 @@ class ProjectionStatus:
         """Look up the end of the topic, and count the events before it that are not projected yet."""
         try:
             ends = [await EventFeed(store.parts).end() for store in stores]
-            end, position = joined(ends).offsets, self._position
+            end = joined(ends).offsets
+            position = self._position
             if (position, end) != self._backlog[:2]:
-                backlogs, first = [], 0
+                backlogs = []
+                first = 0
                 for store, (offsets,) in zip(stores, ends, strict=True):
                     backlogs.append(await _backlog(store.parts.log, position[first : first + len(offsets)], offsets))
                     self._first_partitions[store.topic], first = first, first + len(offsets)
-                events, is_exact = sum(part.events for part in backlogs), all(part.is_exact for part in backlogs)
+                events = sum(part.events for part in backlogs)
+                is_exact = all(part.is_exact for part in backlogs)
                 self._backlog = _Backlog(position, end, events, is_exact)
         except MoldauError:
             self._backlog = _Backlog()
 
     def report(self) -> ProjectionReport:
-        position, backlog = self._position, self._backlog
+        position = self._position
+        backlog = self._backlog
         retried = self._retried or next(filter(None, self._outages.values()), None)
         lag = _offsets_between(position, backlog.end)
         if lag is not None and backlog.position:
@@ -156,11 +162,13 @@ async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -
     offsets = _offsets_between(position, end)
     if offsets is None:
         return _Backlog(end=end)
-    events, reached = 0, list(position)
+    events = 0
+    reached = list(position)
     pages_left = _COUNTED_PAGES_MAX + len(end) if offsets <= _COUNTED_OFFSETS_MAX else 0
     for partition, last in enumerate(end):
         while reached[partition] < last and pages_left:
-            page, pages_left = await log.fetch(partition, reached[partition]), pages_left - 1
+            page = await log.fetch(partition, reached[partition])
+            pages_left = pages_left - 1
             if page.next_offset <= reached[partition]:
                 break  # An open transaction blocks further reading.
             events += sum(event.offset < last and not event.stream.startswith(RECEIPT_PREFIX) for event in page.events)

@@ -27,7 +27,9 @@ class Replay:
     """One pass over the pending requests to replay or discard a view's failed (parked) events."""
 
     def __init__(self, intake: Intake, view: ViewDatabase, bridge: Bridge) -> None:
-        self._intake, self._view, self._bridge = intake, view, bridge
+        self._intake = intake
+        self._view = view
+        self._bridge = bridge
         # The records from the last fetch. They are cached, because parked events tend to be close together.
         self._page: dict[tuple[str, int, int], StoredEvent] = {}
         self._traces: Mapping[int, str] = {}  # the traces of these records, by offset
@@ -54,7 +56,8 @@ class Replay:
 
     async def _read(self, row: Any) -> list[Record]:
         """Read and decode the record of a parked (failed) event. Return an empty list if its stream was deleted."""
-        input, place = self._intake.inputs[row.topic_id], (row.topic_id, row.event_partition, row.event_offset)
+        input = self._intake.inputs[row.topic_id]
+        place = (row.topic_id, row.event_partition, row.event_offset)
         if place not in self._page:
             page = await input.reader(row.event_partition, row.event_offset).read(advances=True)
             if page.start_offset > row.event_offset:

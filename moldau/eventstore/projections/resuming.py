@@ -30,7 +30,9 @@ class Resumer:
     """Prepares a view to resume reading one store."""
 
     def __init__(self, intake: Intake, input: Input) -> None:
-        self._intake, self._input, self._log = intake, input, input.store.parts.log
+        self._intake = intake
+        self._input = input
+        self._log = input.store.parts.log
         # The skipped events that were already checked, and for which the current code has no handler either.
         self._checked: set[tuple[str, str, int, int]] = set()
 
@@ -43,7 +45,8 @@ class Resumer:
 
         Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
-        input, feed = self._input, EventFeed(self._input.store.parts)
+        input = self._input
+        feed = EventFeed(self._input.store.parts)
         await feed.require_reachable(source.position, input.end)
         gaps: dict[int, int] = {}
         if checkpoint != source.position:
@@ -143,7 +146,8 @@ class Resumer:
 
         It is safe to apply them late, because a `Deleted` event is always the last event of its stream.
         """
-        input, late = self._input, list[Recorded]()
+        input = self._input
+        late = list[Recorded]()
         is_handled = input.handles(Deleted)
         for partition, first in ({**gaps, **source.undelivered} if is_handled else gaps).items():
             for marker in await self._markers(partition, first, source.position.offsets[partition]):
@@ -159,7 +163,8 @@ class Resumer:
         written right next to the stream's `Deleted` record. So only the offsets around these entries are read.
         """
         deletions = (await self._log.deleted_since(partition, max(0, first - 1))).streams
-        markers, offset = [], first
+        markers = []
+        offset = first
         for entry in sorted(deletion.offset for deletion in deletions.values()):
             offset = max(offset, entry - 1)
             while offset < min(stop, entry + 2):

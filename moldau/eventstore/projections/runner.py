@@ -118,7 +118,8 @@ class ProjectionRunner:
                 if not (self._is_starting and (self.view.building or await self._rebuilds_edits())):
                     raise
                 log.warning("%s: rebuilding it from the first event", str(error).partition(": ")[0])
-                self.rebuild, self._is_starting = True, False
+                self.rebuild = True
+                self._is_starting = False
             except MoldauError as error:
                 if not self.view.opened or not (isinstance(error, DatabaseUnavailable) or is_outage(error)):
                     raise
@@ -130,7 +131,8 @@ class ProjectionRunner:
 
     async def _open_and_follow(self, backoff: Backoff) -> None:
         """Open and validate the view, and then apply events from its checkpoint."""
-        view, unread = self.view, Lineage({})
+        view = self.view
+        unread = Lineage({})
         for topic_id, input in self._inputs.items():
             input.end = await EventFeed(input.store.parts).end()
             unread.sources[topic_id] = Source.unread(input.store.topic, input.end)
@@ -164,7 +166,8 @@ class ProjectionRunner:
 
         `unread` has the initial lineage, which is used for stores that the view has not read yet.
         """
-        view, late = self.view, list[Recorded]()
+        view = self.view
+        late = list[Recorded]()
         sources = unread.sources | view.lineage.copy().sources
         for topic_id, source in sources.items():
             if not source.code or (self.keep_state and self._is_starting):
@@ -186,7 +189,8 @@ class ProjectionRunner:
 
         If this run may rebuild the view automatically, raise ViewOutdated instead.
         """
-        sources, warning = self.view.lineage.sources, ""
+        sources = self.view.lineage.sources
+        warning = ""
         if edits := {edit for topic_id, input in self._inputs.items() for edit in input.code.edits(sources[topic_id])}:
             warning = (
                 f"the view {self.name} was edited without a new version ({', '.join(sorted(edits))}): it keeps the "
@@ -215,8 +219,10 @@ class ProjectionRunner:
 
         Return when a new version of the view has caught up. With `once`, return at the end of the topic.
         """
-        view, inputs = self.view, self._inputs.values()
-        first, end = self._position(), joined([input.end for input in inputs])
+        view = self.view
+        inputs = self._inputs.values()
+        first = self._position()
+        end = joined([input.end for input in inputs])
         begun_s = replay_due_s = time.monotonic()
         async with aclosing(merged(self._inputs, EVENTS_PER_TRANSACTION, _IDLE_CHECK_S)) as transactions:
             while True:

@@ -33,7 +33,9 @@ class SQLiteStaging:
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         """Prepare to build the tables of a view's new version in SQLite, with `name` as their prefix."""
-        self._connection, self._prefix, self._tables = connection, f"{name}_", tables
+        self._connection = connection
+        self._prefix = f"{name}_"
+        self._tables = tables
         self._run = partial(run_sql, connection)
         for table in tables:
             if connection.schema_for_object(table) not in (None, "main"):

@@ -49,7 +49,8 @@ def by_metadata(tables: Sequence[Table]) -> list[tuple[MetaData, list[Table]]]:
 
 def missing_columns(connection: Connection, table: Table) -> list[str]:
     """Return the declared columns that the database lacks, as `table.column`."""
-    inspector, place = inspect(connection), (table.name, connection.schema_for_object(table))
+    inspector = inspect(connection)
+    place = (table.name, connection.schema_for_object(table))
     stored = [column["name"].lower() for column in inspector.get_columns(*place)] if inspector.has_table(*place) else []
     return [str(column) for column in table.columns if not column.system and column.name.lower() not in stored]
 

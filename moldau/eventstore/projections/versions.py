@@ -39,7 +39,9 @@ class Version:
     """One version of a view: its row in `moldau_projection_versions`, and the tables in which it is built."""
 
     def __init__(self, view: str, number: int, tables: Sequence[Table]) -> None:
-        self._view, self.number, self._tables = view, number, tables
+        self._view = view
+        self.number = number
+        self._tables = tables
         parents_first = sort_tables_and_constraints(tables)  # type: ignore[no-untyped-call]
         self._names = [table.name for table, _ in parents_first if table is not None]
         self._row = (VERSIONS.c.name == view) & (VERSIONS.c.version == number)

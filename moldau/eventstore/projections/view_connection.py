@@ -25,7 +25,8 @@ class AsyncViewConnection:
 
     def __init__(self, connection: Connection, submit: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
         self.dialect = connection.dialect
-        self._connection, self._submit = connection, submit
+        self._connection = connection
+        self._submit = submit
         self._unfinished: dict[object, Coroutine[Any, Any, Any]] = {}
         self._is_open = True
 

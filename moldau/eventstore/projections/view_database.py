@@ -67,7 +67,10 @@ class ViewDatabase:
         version: int = 1,
         check_upgrade: Callable[[Lineage, Lineage | None], None] = lambda _live, _built: None,
     ) -> None:
-        self._name, self._tables, self._apply, self._check_upgrade = name, tables, apply, check_upgrade
+        self._name = name
+        self._tables = tables
+        self._apply = apply
+        self._check_upgrade = check_upgrade
         self.database = Database(database)
         self._version = Version(name, version, tables)
         self._row = PROJECTIONS.c.name == name
@@ -135,7 +138,9 @@ class ViewDatabase:
 
         Raise CheckpointConflict if another process has changed the view. A handler's exception is passed on.
         """
-        events, changed, revision = list[Recorded](), None, self._lineage_row.revision
+        events = list[Recorded]()
+        changed = None
+        revision = self._lineage_row.revision
 
         def noted(connection: Connection, lineage: Lineage) -> list[Recorded]:
             events.extend(change(connection, lineage))
@@ -174,7 +179,9 @@ class ViewDatabase:
                 for number in connection.scalars(select(LINEAGE.c.version).where(LINEAGE.c.name == self._name)).all():
                     if number == live.version or number < self._version.number:
                         LineageRow(self._name, number).delete(connection)
-        self.lineage, self._checkpoint, self.building = lineage, checkpoint, False
+        self.lineage = lineage
+        self._checkpoint = checkpoint
+        self.building = False
 
     def require_columns(self) -> None:
         """Raise ViewOutdated if the database lacks a declared table or column.
@@ -276,7 +283,8 @@ class ViewDatabase:
                     f"the view {self._name} was built from another topic, or its topic was recreated: pass the store "
                     f"{source.topic} with the id {topic_id} too, or {HOW_TO_REBUILD}"
                 )
-        self.lineage, self._checkpoint = lineage, checkpoint
+        self.lineage = lineage
+        self._checkpoint = checkpoint
 
     def _reset(self, connection: Connection, lineage: Lineage) -> None:
         """Replace the view's lineage (the record of what it was built from), and derive the checkpoint from it."""
@@ -286,7 +294,8 @@ class ViewDatabase:
 
     def _change(self, connection: Connection, change: Change) -> tuple[Lineage, Checkpoint]:
         """Apply a change and its events in the open transaction, and return the new lineage and checkpoint."""
-        revision, lineage = self._claim(connection), self.lineage.copy()
+        revision = self._claim(connection)
+        lineage = self.lineage.copy()
         events = change(connection, lineage)
         checkpoint = lineage.checkpoint()
         try:
@@ -328,7 +337,9 @@ class ViewDatabase:
 
     def _columns(self, checkpoint: Checkpoint, prefix: str = "") -> dict[str, str]:
         """Return the column values that store a checkpoint, with `prefix` before each column name."""
-        topic, offsets, number = checkpoint[0], position_text(checkpoint[1]), self._version.number
+        topic = checkpoint[0]
+        offsets = position_text(checkpoint[1])
+        number = self._version.number
         position = f"{offsets}/{number}" if topic in (LOST, EXTENDED) else versioned(offsets, number)
         return {f"{prefix}topic": versioned(topic, number), f"{prefix}position": position}
 

@@ -51,7 +51,9 @@ class ViewWaiter:
         """Prepare to poll a view's database until the view contains the events of `write`."""
         if not timeout >= 0:
             raise ValueError("timeout must be 0 or more seconds")
-        self._view, self._wanted, self._timeout_s = view, _position_of(write), timeout
+        self._view = view
+        self._wanted = _position_of(write)
+        self._timeout_s = timeout
         self._versions = write.versions if isinstance(write, Committed) else {}
         self._database = Database(database)
         self._deadline_s = time.monotonic() + timeout
@@ -104,7 +106,8 @@ class ViewWaiter:
         method needs the stored type name of each handled class. It knows the name only for tagged msgspec structs,
         where the name is the tag. Skipped events of other classes go unnoticed.
         """
-        lineage, wanted = None, self._wanted
+        lineage = None
+        wanted = self._wanted
         with (
             suppress(DBAPIError),
             self._database.transaction() as connection,
@@ -143,12 +146,14 @@ class ViewWaiter:
 
     def _find_obstacle(self, connection: Connection) -> str:
         """Return why the view does not contain the write yet, or "" if it does."""
-        live, wanted = read_live(connection, self._view), self._wanted
+        live = read_live(connection, self._view)
+        wanted = self._wanted
         if live is None or live.position is None:
             return _NO_CHECKPOINT
         if live.topic == LOST:
             raise lost_events(self._view)
-        positions, has_parked = {live.topic: live.position}, False
+        positions = {live.topic: live.position}
+        has_parked = False
         if live.topic == EXTENDED:
             if (lineage := LineageRow(self._view, live.version).read(connection)) is None:
                 return _NO_CHECKPOINT
@@ -161,7 +166,8 @@ class ViewWaiter:
         if not position.has_reached(wanted):
             return f"it is at {Position(position.offsets)}"
         if has_parked:
-            parked, end = ParkedRows(self._view, live.version), Position(wanted.offsets, topic_id)
+            parked = ParkedRows(self._view, live.version)
+            end = Position(wanted.offsets, topic_id)
             if (stream := parked.stream_of_write(connection, end, self._versions)) is not None:
                 return f"an event of stream {stream!r} is parked"
         return ""

@@ -80,12 +80,14 @@ async def _record_in_place_of(
 
 async def anchor_before(log: Pages, partition: int, offset: int) -> Anchor | None:
     """Return the anchor (offset and checksum) of the last record before `offset`, if the log has one."""
-    stop, window = offset, 2
+    stop = offset
+    window = 2
     while stop > 0:
         first = max(0, stop - window)
         if (last := await _last_between(log, partition, first, stop)) is not None:
             return Anchor.of(last)
-        stop, window = first, window * _WINDOW_GROWTH
+        stop = first
+        window = window * _WINDOW_GROWTH
     return None
 
 
@@ -104,7 +106,8 @@ async def fetch_past(log: Pages, partition: int, offset: int) -> EventPage:
 
     `offset` must be before the end of the log. Raise ReadStalled if the wait times out.
     """
-    deadline_s, pause_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S, 0.001
+    deadline_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S
+    pause_s = 0.001
     while (page := await log.fetch(partition, offset)).next_offset <= offset:
         if time.monotonic() > deadline_s:
             raise ReadStalled(

@@ -68,10 +68,14 @@ class PartitionReader:
 
         If `anchor` is not set yet, set it to a fingerprint of the last record read, for use by later checks.
         """
-        log, partition, interruptions = self._log, self.partition, self._log.interruptions
+        log = self._log
+        partition = self.partition
+        interruptions = self._log.interruptions
         await require_history(self._topic, log, partition, self.offset, self.anchor)
         self.anchor = self.anchor or await anchor_before(log, partition, self.offset)
-        self._verified, self._deleted, self._deleted_until = interruptions, {}, 0
+        self._verified = interruptions
+        self._deleted = {}
+        self._deleted_until = 0
 
     async def read(self, wait_s: float = 0, *, advances: bool = False) -> EventPage:
         """Return the next page.
@@ -79,7 +83,8 @@ class PartitionReader:
         With `advances`, wait until open transactions no longer block the reader. Set `advances` only if the reader is
         not at the end of the log.
         """
-        log, partition = self._log, self.partition
+        log = self._log
+        partition = self.partition
         while True:
             if self._verified != log.interruptions:
                 await self.verify()
@@ -120,7 +125,8 @@ class PartitionReader:
 
     def _advance(self, page: EventPage) -> EventPage:
         """Move the reader past a page, and return the page without the events of deleted streams."""
-        events, deleted = page.events, self._deleted
+        events = page.events
+        deleted = self._deleted
         markers = {event.stream: Anchor.of(event) for event in events if event.version == DELETED_VERSION}
         deleted |= markers
         self.basis = self.anchor

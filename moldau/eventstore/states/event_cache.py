@@ -44,11 +44,13 @@ class EventCache:
 
     def put(self, stream: str, events: Sequence[StoredEvent], basis: object, joined: bytes = b"") -> None:
         """Cache all events of a stream, and evict the least recently used streams if the cache is full."""
-        size, counted = 0, 0
+        size = 0
+        counted = 0
         if (known := self._kept.pop(stream, None)) is not None:
             self._bytes -= known.size + len(known.joined)
             if known.basis == basis and len(known.events) <= len(events):
-                size, counted = known.size, len(known.events)
+                size = known.size
+                counted = len(known.events)
         size += size_of(events[counted:])
         if not events or size > self._bytes_max:
             return

@@ -83,11 +83,13 @@ async def fold_stream(
 
     page = await read(0 if start is None else start.snapshot.version - 1)
     if start is not None and not start.snapshot.continues(page):
-        start, page = None, await read(0)
+        start = None
+        page = await read(0)
     if upto is not None and page.version < upto:
         raise StoreError(f"stream {stream!r} has no version {upto}: it is at version {page.version}")
     fold = Fold(initial_of(decider)() if start is None else start.state(), start)
-    events, last = page.events if start is None else page.events[1:], page.version if upto is None else upto
+    events = page.events if start is None else page.events[1:]
+    last = page.version if upto is None else upto
     while fold.version < last:
         if not events:
             following = await read(fold.version)
@@ -97,7 +99,8 @@ async def fold_stream(
         require_next(parts, stream, fold.version, events, last)
         later = None if time_ms is None else next((event for event in events if event.time_ms > time_ms), None)
         if later is not None:
-            events, last = events[: later.version - fold.version - 1], later.version - 1
+            events = events[: later.version - fold.version - 1]
+            last = later.version - 1
         if events:
             revealed = await parts.reveal(events, fold.subjects)
             fold.state = evolve(decider, fold.state, parts.codec.decode_many(revealed))

@@ -101,7 +101,8 @@ class _Replay:
             self.complete = False
         else:
             return
-        self.stored, self._revealed = [], []
+        self.stored = []
+        self._revealed = []
 
 
 class StateLoader:
@@ -136,7 +137,8 @@ class StateLoader:
         parts = self._parts
         if parts.privacy is not None:
             await parts.privacy.keyring.refresh()
-        generation, cached = self._current_generation(), True
+        generation = self._current_generation()
+        cached = True
         while True:
             kept = self._states.get(decider, stream) if cached else None
             start = await self._start(decider, stream, kept, cached=cached)
@@ -157,7 +159,9 @@ class StateLoader:
             return self._load_unchanged(decider, stream, start, page, answers)
 
         replay = _Replay(parts, decider, start.state, float("inf") if rebuilds is None else self._cache_bytes)
-        state, version, basis = start.state(), start.version, page.basis
+        state = start.state()
+        version = start.version
+        basis = page.basis
         events = [*start.events, *page.events[start.snapshot is not None :]]
         if start.snapshot is None:
             require_next(parts, stream, start.after, page.events, page.version)

@@ -24,7 +24,8 @@ def is_optional(annotation: Any) -> bool:
         annotation = annotation.__forward_arg__
     if isinstance(annotation, str):
         return _OPTIONAL.fullmatch(annotation.strip("'\"")) is not None
-    origin, members = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    members = get_args(annotation)
     if origin is typing.Annotated:
         return is_optional(members[0])
     if origin is typing.Literal:

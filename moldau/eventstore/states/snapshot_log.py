@@ -96,12 +96,16 @@ class SnapshotLog:
         best, count = await self.latest(settings, stream)
         if best is None or fits(best):
             return best
-        best, low, high, key = None, 1, count - 1, self._key(settings, stream)
+        best = None
+        low = 1
+        high = count - 1
+        key = self._key(settings, stream)
         while low <= high:
             middle = (low + high) // 2
             snapshot = _parse(await self._read(StreamQuery(key, middle - 1, middle, limit=1)))
             if snapshot is None or fits(snapshot):  # A missing snapshot has expired, so search among the newer ones.
-                best, low = snapshot or best, middle + 1
+                best = snapshot or best
+                low = middle + 1
             else:
                 high = middle - 1
         return best
@@ -122,7 +126,9 @@ class SnapshotLog:
             return None
         if any(self._event_fields.get(name, theirs) != theirs for name, theirs in snapshot.event_fields.items()):
             return None
-        packed, subjects, privacy = snapshot.state, frozenset[str](), self._parts.privacy
+        packed = snapshot.state
+        subjects = frozenset[str]()
+        privacy = self._parts.privacy
         if snapshot.sealed:
             unsealed = None if privacy is None else await privacy.unseal(packed)
             if unsealed is None:
@@ -163,7 +169,8 @@ class SnapshotLog:
         return log
 
     async def close(self) -> None:
-        task, self._opening = self._opening, None
+        task = self._opening
+        self._opening = None
         if task is not None:
             task.cancel()
             await asyncio.wait([task])

@@ -66,7 +66,8 @@ class StateCache:
 
 def is_cacheable(value: Any) -> bool:
     """Return whether a value is deeply immutable and small."""
-    left, size = [value], 0
+    left = [value]
+    size = 0
     while left:
         value = left.pop()
         size += 1

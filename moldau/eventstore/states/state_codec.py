@@ -57,7 +57,8 @@ def difference(state: Any, copy: Any, *, widens_ints: bool = False) -> str:
     Unlike `==`, this also compares types and the order of dicts, and reports shared mutable objects. With
     `widens_ints`, an `int` may come back as an equal `float` or `Decimal`, as in `total: float = 0`.
     """
-    left, mutable = [("state", state, copy)], set[int]()
+    left = [("state", state, copy)]
+    mutable = set[int]()
     while left:
         path, one, other = left.pop()
         kind = type(one)

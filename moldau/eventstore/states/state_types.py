@@ -87,7 +87,9 @@ def personal_markers(events: Iterable[type]) -> list[str]:
 
     If the description changes, older snapshots are invalid, because they may hold values that are now masked.
     """
-    markers, seen, aliases = set[str](), set[type](), set[tuple[str, int]]()
+    markers = set[str]()
+    seen = set[type]()
+    aliases = set[tuple[str, int]]()
     left: list[tuple[str, Any]] = [("", event) for event in events]
     while left:
         place, part = left.pop()

@@ -103,7 +103,8 @@ class Attempts:
             # next owner.
             if self._is_stopping:
                 await asyncio.Future()
-            pause_s, text = backoff.failed(), self._describe(error)
+            pause_s = backoff.failed()
+            text = self._describe(error)
             self._report(subject, text, error, backoff.tries, trace)
             if backoff.tries > options.retries or isinstance(
                 error, StillRunning | UnknownEvent | NeedsOperator | StreamDeleted
@@ -124,7 +125,8 @@ class Attempts:
 
     def report_dropped(self, entry: Parked, why: str) -> None:
         """Log and count a failed (parked) event that can no longer be delivered."""
-        run, text = self._run, f"the parked {_place(entry)} is dropped without being handled: {why}"
+        run = self._run
+        text = f"the parked {_place(entry)} is dropped without being handled: {why}"
         run.status.attempt_failed(reported_error(text, RecordPosition(run.parts.topic, entry.partition, entry.offset)))
         logger.error("subscription %s: %s", run.name, text)
 

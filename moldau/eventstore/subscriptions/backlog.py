@@ -100,7 +100,8 @@ class Backlog:
         Reading starts at the committed `offset`, or earlier if skipped events can now be delivered. The list is also
         reconciled with the failed (parked) events in `ledger`.
         """
-        run, self._end = self._run, offset
+        run = self._run
+        self._end = offset
         await self._table.refresh()
         for entry in parked_in(ledger):
             if entry.holds_stream and run.process_id is None:

@@ -68,7 +68,8 @@ class CheckpointLog:
                 last, version = await self._read(None)
                 if last is None or last.owner != checkpoint.owner:
                     raise Unreachable("another process has taken over the partition") from None
-                self.last, self._version = last, version
+                self.last = last
+                self._version = version
             else:
                 self.last, self._version = checkpoint, self._version + 1
 
@@ -85,14 +86,19 @@ class CheckpointLog:
 
     async def before_loss(self) -> Checkpoint | None:
         """Search backwards for the last checkpoint before a loss of records. Return None if none is valid."""
-        best, valid, invalid, distance = None, 0, self._version, 1
+        best = None
+        valid = 0
+        invalid = self._version
+        distance = 1
         while invalid - valid > 1:
             version = (valid + invalid) // 2 if best else max(1, invalid - distance)
             checkpoint, _ = await self._read(version)
             if checkpoint is None or await self.loss(checkpoint):
-                invalid, distance = version, 2 * distance
+                invalid = version
+                distance = 2 * distance
             else:
-                best, valid = checkpoint, version
+                best = checkpoint
+                valid = version
         return best
 
     async def _read(self, version: int | None) -> tuple[Checkpoint | None, int]:

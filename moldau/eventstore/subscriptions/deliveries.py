@@ -126,7 +126,8 @@ class Deliveries:
 
         The waiting records are from the same stream, and precede the offset `end`.
         """
-        after, upto = entry.version - 1, None if entry.holds_stream else entry.version
+        after = entry.version - 1
+        upto = None if entry.holds_stream else entry.version
         while after != upto:
             (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, after, upto)])
             # If the stream or the parked record was deleted, a stream query does not work. Scan the partition instead.

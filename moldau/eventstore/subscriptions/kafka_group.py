@@ -164,7 +164,8 @@ class KafkaGroup:
             consumers = RenewedClient(self._connection.settings, partial(self._connection.consumer, settings))
             while consumer is None or not self._is_leaving:
                 if (current := consumers.get()) is not consumer:
-                    previous, consumer = consumer, current
+                    previous = consumer
+                    consumer = current
                     if previous is not None:
                         with suppress(KafkaException):
                             previous.close()  # revokes its partitions, as a rebalance does

@@ -61,7 +61,9 @@ def subscriptions_of(connection: Connection, topic: str, *, count_records: bool 
                     group = parking.group_id(topic, name)
                     members, committed = await asyncio.to_thread(_describe, connection, group, topic)
                     ledgers = await parking.load_ledgers(parked, name, registration)
-                    lag, count, is_exact = None, 0, False
+                    lag = None
+                    count = 0
+                    is_exact = False
                     if registration.topic_id == log.identity:
                         count = sum(len(parking.parked_in(ledger)) for ledger in ledgers)
                         starts, ends = {}, {}

@@ -214,7 +214,8 @@ class PartitionWorker:
         except EventsLost:
             pass  # After a data loss there is no valid offset to commit. This run or the next reports the loss.
         except (MoldauError, TimeoutError) as error:
-            name, reason = self.context.name, str(error) or "timed out"
+            name = self.context.name
+            reason = str(error) or "timed out"
             logger.warning("subscription %s: the last commit failed, so events may repeat: %s", name, reason)
 
     # -- offsets
@@ -231,8 +232,10 @@ class PartitionWorker:
 
     async def _commit(self) -> None:
         """Write a checkpoint and commit the group's offset, if there was progress."""
-        run, finished = self.context, self._offset
-        offset, place = max(finished, self._committed), run.basis.places[self.partition]
+        run = self.context
+        finished = self._offset
+        offset = max(finished, self._committed)
+        place = run.basis.places[self.partition]
         if (progress := (finished, place, self.attempts.finished)) != self._checkpointed:
             self.attempts.require_ownership()
             await self._checkpoint(offset, place, newest(run.basis.written))
@@ -257,8 +260,10 @@ class PartitionWorker:
 
     async def _maintain(self) -> None:
         """Periodically commit, check the ownership, start requested replays, and update the status."""
-        run, backup_due = self.context, time.monotonic() + _BACKUP_EVERY_S
-        end, problem = self._next, ""
+        run = self.context
+        backup_due = time.monotonic() + _BACKUP_EVERY_S
+        end = self._next
+        problem = ""
         commit_round = -1
         while True:
             try:
@@ -307,7 +312,8 @@ class PartitionWorker:
                 # exists.
                 if is_rereading:
                     await run.basis.require({self.partition: known})
-                run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
+                run.basis.places[self.partition] = Place(reader.offset, reader.anchor)
+                is_rereading = False
             stop = page.next_offset if end is None else min(end, page.next_offset)
             for stored in page.events:
                 if stored.offset < stop:
@@ -392,7 +398,8 @@ class PartitionWorker:
 
     def _entry(self, delivery: Delivery) -> Parked:
         """Return the entry to store if this delivery fails and its event is set aside (parked)."""
-        run, stored = self.context, delivery.stored
+        run = self.context
+        stored = delivery.stored
         return Parked(
             stored.stream,
             stored.version,
@@ -485,7 +492,8 @@ class PartitionWorker:
         elif problem := await self._deliveries.replay_problem(entry, has_begun=has_begun):
             await self.attempts.keep_parked(entry, problem)
             return
-        is_found, successor = False, None
+        is_found = False
+        successor = None
         traces = ReplayedTraces(self.context)
         async for delivery in deliveries:
             subject = structs.replace(self._entry(delivery), holds_stream=entry.holds_stream)

@@ -230,7 +230,8 @@ class Subscriber:
 
         Raise StoreError if a topic was recreated since the last run. With `skip_deleted`, log a warning instead.
         """
-        log, known = parts.log, parking.registrations(parked)
+        log = parts.log
+        known = parking.registrations(parked)
         await known.refresh()
         before = known.get(self.name)
         if before is not None and before.kind != self.kind:
@@ -348,7 +349,8 @@ class _GroupMember:
     async def revoked(self, partitions: Collection[int], *, lost: bool) -> None:
         self._is_assigned = False
         for partition in self._tasks.keys() & partitions:
-            task, worker = self._tasks.pop(partition), self._workers.pop(partition, None)
+            task = self._tasks.pop(partition)
+            worker = self._workers.pop(partition, None)
             if lost and worker is not None:
                 worker.stop_timeout_s = 0
             self._stopping.add(task)

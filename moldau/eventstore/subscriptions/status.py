@@ -33,12 +33,14 @@ class SubscriptionStatus:
         self._outage = error
 
     def report(self) -> SubscriptionReport:
-        partitions, outage = self.partitions.copy(), self._outage
+        partitions = self.partitions.copy()
+        outage = self._outage
         errors = [outage, *self._errors] if outage else self._errors
         state = NodeState.RUNNING if self.has_joined and not outage else NodeState.STARTING
         if any(part.problem for part in partitions.values()):
             state = NodeState.FAILED
-        lag, parked = sum(part.lag for part in partitions.values()), sum(part.parked for part in partitions.values())
+        lag = sum(part.lag for part in partitions.values())
+        parked = sum(part.parked for part in partitions.values())
         group = group_id(self._topic, self._name)
         return SubscriptionReport(
             self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, errors, group

@@ -144,7 +144,9 @@ class StreamTable(Generic[V]):
             if page.history != self._history:  # The log has lost records, so the entries read so far may be wrong.
                 fresh = StreamTable(self._log, self._stream, self._value_type, self._on_set)
                 await fresh.refresh()
-                self._entries, self._version, self._history = fresh._entries, fresh._version, fresh._history
+                self._entries = fresh._entries
+                self._version = fresh._version
+                self._history = fresh._history
                 return
             first = page.events[0].version if page.events else page.version + 1
             if first != self._version + 1:

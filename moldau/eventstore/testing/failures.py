@@ -13,7 +13,8 @@ def require_equal(what: str, expected: Sequence[Any], actual: Sequence[Any], sto
     """Raise AssertionError with a diff if two sequences differ in their items' values or classes."""
     if [(type(item), item) for item in expected] == [(type(item), item) for item in actual]:
         return
-    wanted, got = list(map(repr, expected)), list(map(repr, actual))
+    wanted = list(map(repr, expected))
+    got = list(map(repr, actual))
     lines = []
     for change, start, end, got_start, got_end in SequenceMatcher(None, wanted, got, False).get_opcodes():
         lines += [("  " if change == "equal" else "- ") + line for line in wanted[start:end]]

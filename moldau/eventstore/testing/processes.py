@@ -197,7 +197,8 @@ class ProcessScenario(Generic[S]):
         """Run a handler for a process at the scenario's current time, and collect the commands that it sends."""
         self._processes.pop(process.id, None)
         self._processes[process.id] = process
-        process.now, process.commands = self.now, []
+        process.now = self.now
+        process.commands = []
         self._sent += [(process, sent) for sent in handle(process, *arguments)]
         # Encode and decode the state, as a real process manager does between steps.
         process.state = self._manager.decode_state(self._manager.encode_state(process.state))

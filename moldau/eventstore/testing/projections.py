@@ -105,7 +105,8 @@ class ProjectionScenario:
 
     def _project(self, directory: Path) -> None:
         """Append the scenario's events to an in-memory store, and project them into a SQLite file in `directory`."""
-        events, view = with_streams(self._events), f"sqlite:///{directory}/view.db"
+        events = with_streams(self._events)
+        view = f"sqlite:///{directory}/view.db"
         kinds = dict.fromkeys([*self._projection._handlers.by_type, *(type(event) for _, event in events)])
         used = {type(event) for _, event in events}
         # Register only the classes of the given events, because a handler may be for a base class that cannot be

@@ -55,7 +55,9 @@ async def delete_stream(
 
     Raise Conflict if the stream is not at the `expected` version.
     """
-    partition, retries, summary = log.partition_of(stream), ConflictRetries(conflict_timeout_s), _Summary(log.history)
+    partition = log.partition_of(stream)
+    retries = ConflictRetries(conflict_timeout_s)
+    summary = _Summary(log.history)
     listed = StreamQuery(list_name(partition), limit=0)
     while True:
         page, head = await log.read_streams([StreamQuery(stream, summary.version), listed])

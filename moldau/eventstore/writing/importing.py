@@ -113,7 +113,8 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
     """Validate an event for import, and encode it with its original version, time and id."""
     if not isinstance(past, PastEvent):
         raise TypeError(f"import_history takes PastEvent objects, not {type(past).__name__}")
-    stream, id = writable_stream(past.stream), text_of(past.id, "id")
+    stream = writable_stream(past.stream)
+    id = text_of(past.id, "id")
     if not 0 < len(id.encode()) <= ID_BYTES_MAX:
         raise ValueError(f"an imported id must have 1 to {ID_BYTES_MAX} bytes; keep a longer one in `metadata`")
     if type(past.version) is not int or past.version < 1:
@@ -128,9 +129,14 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
         (encoded,), (decoded,) = await parts.encode(stream, [past.event], metadata)
     except SubjectForgotten as error:
         error.add_note(f"to import version {past.version} of stream {stream!r}, set its personal fields to their masks")
-        encoded, decoded = EncodedEvent("", b"", metadata), error
+        encoded = EncodedEvent("", b"", metadata)
+        decoded = error
     event = _Encoded(*encoded)
-    event.stream, event.version, event.time_ms, event.id, event.decoded = stream, past.version, time_ms, id, decoded
+    event.stream = stream
+    event.version = past.version
+    event.time_ms = time_ms
+    event.id = id
+    event.decoded = decoded
     return event
 
 
@@ -147,14 +153,16 @@ def _batches(events: Sequence[_Encoded]) -> Iterator[Sequence[_Encoded]]:
         length = len(event.stream) + len(event.data) + len(event.metadata)
         if size and size + length > _BATCH_BYTES:
             yield events[start:index]
-            start, size = index, 0
+            start = index
+            size = 0
         size += length
     yield events[start:]
 
 
 async def _write(parts: StoreParts, partition: int, events: Sequence[_Encoded], retries: ConflictRetries) -> Imported:
     """Commit the new events of an import, and return the counts. Events that already exist are only verified."""
-    log, streams = parts.log, list({event.stream for event in events})
+    log = parts.log
+    streams = list({event.stream for event in events})
     while True:
         heads = await log.read_streams([StreamQuery(stream, limit=0) for stream in streams])
         stored = {stream: head.version for stream, head in zip(streams, heads, strict=True)}
@@ -166,7 +174,8 @@ async def _write(parts: StoreParts, partition: int, events: Sequence[_Encoded], 
             if isinstance(event.decoded, SubjectForgotten):
                 raise event.decoded
         if new:
-            id, writes = new_id(), [StreamWrite(event.stream, event.version - 1, [event]) for event in new]
+            id = new_id()
+            writes = [StreamWrite(event.stream, event.version - 1, [event]) for event in new]
             try:
                 await log.commit([*writes, receipt_write(receipt_name(partition, id), {})], {}, id)
             except Conflict as conflict:

@@ -88,7 +88,8 @@ class StreamWriter:
         A conflict is retried even with `expected`, because the other write may be this same command. The next attempt
         then finds its id.
         """
-        write_id, retries = id or new_id(), ConflictRetries(self.conflict_timeout_s)
+        write_id = id or new_id()
+        retries = ConflictRetries(self.conflict_timeout_s)
         async with self.queues.take(stream):
             while True:
                 outcome = await self._try_command(decider, stream, command, expected, id, write_id, metadata)
@@ -145,7 +146,8 @@ class StreamWriter:
         If the command has an id and `writes_receipts` is set, store that id in a separate record (a receipt). Without a
         receipt, a repeat would run against a later state, and might produce events.
         """
-        parts, end = self.parts, loaded.page.end_offset
+        parts = self.parts
+        end = loaded.page.end_offset
         if receipt and self.writes_receipts:
             versions = {stream: loaded.version}
             (end,) = (await parts.log.commit([receipt_write(receipt[0].stream, versions)], versions, id)).values()

@@ -109,7 +109,8 @@ class Transaction:
             InvalidEvent: An event would change when stored, or the metadata is not JSON.
             Conflict: The stream's version is not `expected`. The command was not decided.
         """
-        stream, stored_metadata = writable_stream(stream), self._stored(metadata)
+        stream = writable_stream(stream)
+        stored_metadata = self._stored(metadata)
         check_expected(expected, "handle")
         async with self._lock(stream):
             touched, state, rebuild = await self._state(decider, stream)

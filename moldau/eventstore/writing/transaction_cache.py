@@ -17,7 +17,8 @@ BUSY = 8  # Cached states are used only if at least this many transactions are r
 
 # Cached states are used only while a score, the credit, is positive. A correct state adds 1, and a stale state
 # subtracts `_STALE_COST`.
-_CREDIT_MAX, _STALE_COST = 32, 4
+_CREDIT_MAX = 32
+_STALE_COST = 4
 _WAITS_MAX = 3
 
 

@@ -151,7 +151,8 @@ class TransactionRun:
                 raise TypeError("atomically needs an `async def` function; SyncStore takes a plain one")
             return await called
         finally:
-            self._touched, self._guessed = transaction._end(), transaction._guessed
+            self._touched = transaction._end()
+            self._guessed = transaction._guessed
             self._is_consistent = transaction._reads <= 1 and not self._guessed
             _RUNNING.reset(token)
 
@@ -194,7 +195,8 @@ class TransactionRun:
         (page,) = await log.read_streams([StreamQuery(self._receipt, limit=1)])
         if not page.version:
             return None
-        versions, offsets = versions_in(page), [0] * log.partitions
+        versions = versions_in(page)
+        offsets = [0] * log.partitions
         last = await self._read([StreamQuery(stream, version - 1, limit=1) for stream, version in versions.items()])
         for event in (event for result in (page, *last.values()) for event in result.events):
             offsets[event.partition] = max(offsets[event.partition], event.offset + 1)
@@ -211,7 +213,8 @@ class TransactionRun:
 
     async def _read(self, queries: Sequence[StreamQuery]) -> dict[str, StreamPage]:
         """Run stream queries for any partitions, and return the pages by stream name."""
-        log, pages = self._parts.log, dict[str, StreamPage]()
+        log = self._parts.log
+        pages = dict[str, StreamPage]()
         by_partition: dict[int, list[StreamQuery]] = {}
         for query in queries:
             by_partition.setdefault(log.partition_of(query.stream), []).append(query)

@@ -28,7 +28,8 @@ def incompatibilities(
     `others` holds the versions to compare with, oldest first. Only the newest incompatible version is reported.
     """
     config = state.effective_setting(KeyType.CONFIG, subject)
-    level, group = state.level(subject), config.get("compatibilityGroup")
+    level = state.level(subject)
+    group = config.get("compatibilityGroup")
     if is_migration and not config.get("compatibilityLevel"):
         level = "NONE"
     validates = bool(config.get("validateFields"))
@@ -71,7 +72,8 @@ def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any)
     there must stay reserved.
     """
     names = data_contracts.reserved_names(metadata)
-    lost, taken = sorted(data_contracts.reserved_names(before) - names), sorted(names.intersection(schema.fields))
+    lost = sorted(data_contracts.reserved_names(before) - names)
+    taken = sorted(names.intersection(schema.fields))
     return [
         *(difference(schema.kind, "RESERVED_FIELD_REMOVED", f"{name} was reserved before") for name in lost),
         *(difference(schema.kind, "FIELD_CONFLICTS_WITH_RESERVED_FIELD", f"{name} is reserved") for name in taken),

@@ -23,7 +23,8 @@ RESERVED = "confluent:reserved"  # This metadata property lists the names that n
 
 def metadata_for(config: Mapping[str, Any], given: Any) -> Any:
     """Merge the config's default metadata, the `given` metadata and the config's overrides, in that order."""
-    default, override = config.get("defaultMetadata"), config.get("overrideMetadata")
+    default = config.get("defaultMetadata")
+    override = config.get("overrideMetadata")
     if not default and not override:
         return given
     return _merged(_merged(default or {}, given or {}), override or {})
@@ -34,7 +35,8 @@ def rules_for(config: Mapping[str, Any], given: Any) -> Any:
 
     A later rule replaces an earlier rule with the same name.
     """
-    default, override = config.get("defaultRuleSet"), config.get("overrideRuleSet")
+    default = config.get("defaultRuleSet")
+    override = config.get("overrideRuleSet")
     if not default and not override:
         return given
     sets = [rule_set for rule_set in (default, given, override) if rule_set]
@@ -50,7 +52,8 @@ def _merged(first: Mapping[str, Any], last: Mapping[str, Any]) -> dict[str, Any]
     """Merge two metadata objects recursively. Lists are combined, and `last` wins other conflicts."""
     merged = {**first, **last}
     for name in merged:
-        earlier, later = first.get(name), last.get(name)
+        earlier = first.get(name)
+        later = last.get(name)
         if isinstance(earlier, list) and isinstance(later, list):
             merged[name] = list(dict.fromkeys([*earlier, *later]))
         elif isinstance(earlier, dict) and isinstance(later, dict):

@@ -172,7 +172,8 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     rule_set = given.rule_set if given.rule_set is not None or latest is None else latest.rule_set
     mode = state.mode(subject)
     if mode != "IMPORT":
-        metadata, rule_set = data_contracts.metadata_for(config, metadata), data_contracts.rules_for(config, rule_set)
+        metadata = data_contracts.metadata_for(config, metadata)
+        rule_set = data_contracts.rules_for(config, rule_set)
     extras = metadata or None, rule_set or None
     chosen_version = given.version if mode == "IMPORT" else None  # an import may repeat a schema in another version
 

@@ -43,7 +43,8 @@ class ConfluentGroup:
 
     def close(self) -> None:
         self._brokers.close()
-        self._brokers, self._coordinator = BrokerPool(self._connection), -1
+        self._brokers = BrokerPool(self._connection)
+        self._coordinator = -1
 
     def _has_members(self) -> bool:
         if self._coordinator < 0:

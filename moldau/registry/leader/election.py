@@ -38,7 +38,8 @@ logger = logging.getLogger("moldau.registry")
 SESSION_MS = 10_000  # after a crash, another registry takes over within this time
 POLL_S = 0.2
 WRITABLE_CHECK_S = 1.0  # how long the check for other writers is cached
-RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
+RETRY_S = 0.2
+RETRY_LONGEST_S = 5.0
 READ_S = 120.0  # how long a new leader may take to read the topic
 
 

@@ -21,7 +21,8 @@ def against_all(asked: RegistryRequest) -> Any:
 
 def against_one(asked: RegistryRequest) -> Any:
     """Handle a request to check a schema's compatibility with one version of a subject."""
-    subject, text = asked.subject, asked.request.path["version"]
+    subject = asked.subject
+    text = asked.request.path["version"]
     # Check the permission first, or a "not found" error would reveal which versions exist.
     asked.caller.require(AclOperation.READ, subject)
     if text.lower() in ("latest", "-1"):
@@ -35,7 +36,9 @@ def against_one(asked: RegistryRequest) -> Any:
 
 def _checked(asked: RegistryRequest, others: Sequence[SchemaVersion]) -> Any:
     """Check the submitted schema against the versions `others`, and return the response body."""
-    subject, submitted, verbose = asked.subject, submitted_schema(asked), asked.flag("verbose")
+    subject = asked.subject
+    submitted = submitted_schema(asked)
+    verbose = asked.flag("verbose")
     asked.caller.require(AclOperation.READ, subject)
     asked.require_references(subject, submitted.references)
     try:

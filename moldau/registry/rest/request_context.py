@@ -162,7 +162,8 @@ class RegistryRequest(NamedTuple):
 
     def page(self, items: Sequence[Any]) -> list[Any]:
         """Return the items that the query parameters `offset` and `limit` select."""
-        start, limit = max(0, self.number("offset", 0)), self.number("limit", -1)
+        start = max(0, self.number("offset", 0))
+        limit = self.number("limit", -1)
         return list(items[start : start + limit] if limit > 0 else items[start:])
 
 
@@ -179,7 +180,8 @@ def json_body(request: RestRequest) -> dict[str, Any]:
 def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:
     """Read the schema from a request's body. Raise RegistryError if a field has the wrong type."""
     body = json_body(asked.request)
-    text, kind = body.get("schema") or "", body.get("schemaType") or "AVRO"
+    text = body.get("schema") or ""
+    kind = body.get("schemaType") or "AVRO"
     numbers = {name: body.get(name) for name in ("id", "version")}
     if not isinstance(text, str) or not isinstance(kind, str):
         raise errors.invalid_schema("`schema` and `schemaType` must be strings")

@@ -53,7 +53,8 @@ class RegistryRestApi:
 
     def routes(self) -> list[RestRoute]:
         """Return all routes, including their variants with a context, tenant or topic prefix."""
-        subject, version = "/subjects/{subject}", "/subjects/{subject}/versions/{version}"
+        subject = "/subjects/{subject}"
+        version = "/subjects/{subject}/versions/{version}"
         in_context: list[tuple[str, str, RegistryHandler]] = [
             ("GET", "/schemas/ids/{id}", schema_ids.schema),
             ("GET", "/schemas/ids/{id}/schema", schema_ids.text),

@@ -55,7 +55,9 @@ def _readable(asked: RegistryRequest, names: Iterable[str]) -> list[str]:
 
 def schemas(asked: RegistryRequest) -> Any:
     """Handle `GET /schemas`: list the readable versions that match the query's filters."""
-    deleted, only_latest, rule_type = asked.flag("deleted"), asked.flag("latestOnly"), asked.text("ruleType")
+    deleted = asked.flag("deleted")
+    only_latest = asked.flag("latestOnly")
+    rule_type = asked.text("ruleType")
     prefix = _prefix(asked, "")
     aliases = asked.state.aliases() if asked.flag("aliases") else {}
     aliases = {name: visible for name, others in aliases.items() if (visible := _readable(asked, others))}
@@ -152,7 +154,8 @@ def find(asked: RegistryRequest) -> Any:
     """Handle `POST /subjects/SUBJECT`: look up the version that has the submitted schema."""
     asked.caller.require(AclOperation.READ, asked.subject)
     deleted = asked.flag("deleted")
-    wanted, subject_exists = submitted_schema(asked), False
+    wanted = submitted_schema(asked)
+    subject_exists = False
     asked.require_references(asked.subject, wanted.references)
     for subject in asked.subjects:
         if asked.state.versions(subject, deleted=deleted):

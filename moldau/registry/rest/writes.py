@@ -53,7 +53,8 @@ class WriteHandlers:
 
     def register(self, asked: RegistryRequest) -> Any:
         """Handle `POST /subjects/SUBJECT/versions`: register a schema and return its id."""
-        subject, submitted = asked.subject, submitted_schema(asked)
+        subject = asked.subject
+        submitted = submitted_schema(asked)
         asked.caller.require(AclOperation.WRITE, subject)
         asked.require_references(subject, submitted.references)
         # A migration skips the compatibility check. That requires ALTER, the same permission as changing the
@@ -89,12 +90,15 @@ class WriteHandlers:
             raise
 
     def delete_subject(self, asked: RegistryRequest) -> Any:
-        subject, permanent = asked.subject, asked.flag("permanent")
+        subject = asked.subject
+        permanent = asked.flag("permanent")
         asked.caller.require(AclOperation.ALTER, subject)
         return self._write(asked, lambda view: schema_changes.delete_subject(view.state, subject, permanent=permanent))
 
     def delete_version(self, asked: RegistryRequest) -> Any:
-        subject, permanent, text = asked.subject, asked.flag("permanent"), asked.request.path["version"]
+        subject = asked.subject
+        permanent = asked.flag("permanent")
+        text = asked.request.path["version"]
         asked.caller.require(AclOperation.ALTER, subject)
 
         def decide(view: RegistryView) -> RegistryDecision:
@@ -104,7 +108,8 @@ class WriteHandlers:
         return self._write(asked, decide)
 
     def set_level(self, asked: RegistryRequest) -> Any:
-        scope, body = asked.scope, json_body(asked.request)
+        scope = asked.scope
+        body = json_body(asked.request)
         configs.require_alter(asked, scope)
         return self._write(asked, lambda view: config_changes.set_level(view.state, scope, body))
 
@@ -115,14 +120,17 @@ class WriteHandlers:
         return self._write(asked, lambda view: config_changes.delete_level(view.state, scope))
 
     def set_mode(self, asked: RegistryRequest) -> Any:
-        scope, mode, force = asked.scope, json_body(asked.request).get("mode", ""), asked.flag("force")
+        scope = asked.scope
+        mode = json_body(asked.request).get("mode", "")
+        force = asked.flag("force")
         configs.require_alter(asked, scope)
         if str(mode).upper() == "IMPORT":
             asked.caller.require_cluster(AclOperation.ALTER)
         return self._write(asked, lambda view: config_changes.set_mode(view.state, scope, mode, force=force))
 
     def delete_mode(self, asked: RegistryRequest) -> Any:
-        scope, recursive = asked.scope, asked.flag("recursive")
+        scope = asked.scope
+        recursive = asked.flag("recursive")
         configs.require_alter(asked, scope)
         return self._write(asked, lambda view: config_changes.delete_mode(view.state, scope, recursive=recursive))
 

@@ -183,7 +183,8 @@ class RegistryState:
 
     def _replay_leader_record(self, fields: dict[str, Any]) -> None:
         """Apply a record that names the registry's leader and the largest schema id of each context."""
-        leader, largest = fields.get("leader"), fields.get("largestIds")
+        leader = fields.get("leader")
+        largest = fields.get("largestIds")
         if isinstance(leader, str):
             self.leader_cluster = str(fields.get("cluster", ""))
             self.leader = leader
@@ -369,7 +370,8 @@ def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> Sche
         SchemaReference(str(entry["name"]), str(entry["subject"]), int(entry["version"]))
         for entry in fields.get("references") or ()
     )
-    number, text = fields["id"], fields["schema"]
+    number = fields["id"]
+    text = fields["schema"]
     if not isinstance(number, int) or not isinstance(text, str):
         raise TypeError("id must be an integer, and schema a string")
     return SchemaVersion(

@@ -25,7 +25,8 @@ from moldau.serialization.wire_format import UNIQUE_IDS_FROM
 
 MARK = TENANT_CONTEXT_PREFIX
 RECORD_OVERHEAD = 512  # bytes that each record adds to a tenant's usage, besides its key and value
-IDS_FROM, IDS_UNTIL = UNIQUE_IDS_FROM, 2_000_000_000
+IDS_FROM = UNIQUE_IDS_FROM
+IDS_UNTIL = 2_000_000_000
 
 _MARK = MARK.encode()
 _CONTEXT = re.compile(r"\.__tenant\.([a-z0-9-]+)\.([\w-]+)(\..+)?", re.ASCII | re.DOTALL)

@@ -79,7 +79,8 @@ class SchemasTopic:
 
         Raise Unreachable if that takes too long, and KafkaError if the broker refuses to report the end.
         """
-        key, deadline = (self.name, 0), time.monotonic() + timeout_s
+        key = (self.name, 0)
+        deadline = time.monotonic() + timeout_s
         with BulkReader(self._connection) as reader:
             end = reader.offsets([key], LATEST, with_open=True)[key]
         if not self.wait_until(end, max(0.0, deadline - time.monotonic())):

@@ -43,10 +43,12 @@ def decide_copy(source: RegistryState | None, view: RegistryView, *, is_mirrored
     The records also update the tenant's `is_mirrored` flag. If `source` is None, the schemas stay as they are. Raise
     MoldauError if the tenant has registered its own schemas.
     """
-    state, records = view.state, []
+    state = view.state
+    records = []
     if source is not None:
         _require_no_own_schemas(state)
-        present, wanted = state.contents(), source.contents()
+        present = state.contents()
+        wanted = source.contents()
         records += [SchemasRecord(key.encode(), None) for key in present.keys() - wanted.keys()]
         for key, fields in wanted.items():
             # Compare the values without their `subject` field, because storing a record may add or remove that field.
@@ -69,7 +71,10 @@ class MirroredSchemas:
     def __init__(
         self, connection: Connection, topic: SchemasTopic, leadership: LeaderElection, limits: TenantSchemaLimits
     ) -> None:
-        self._connection, self._topic, self._leadership, self._limits = connection, topic, leadership, limits
+        self._connection = connection
+        self._topic = topic
+        self._leadership = leadership
+        self._limits = limits
         self._directory = TenantDirectory(connection)
         self._sources: dict[str, SchemasTopic] = {}  # by tenant name
         self._problems: dict[str, str] = {}  # the last logged problem of each tenant
@@ -125,10 +130,12 @@ class MirroredSchemas:
         """Update one tenant's schemas. `has_mirror` says whether a mirror into the tenant is still active."""
         if (tenant := self._directory.named(name)) is None:
             return
-        state, topic = self._topic.view.state.of_tenant(key_of(tenant)), tenant.stored_name(SCHEMAS_TOPIC)
+        state = self._topic.view.state.of_tenant(key_of(tenant))
+        topic = tenant.stored_name(SCHEMAS_TOPIC)
         if state.is_mirrored is False and not has_mirror:
             return
-        mirror, source = mirror_config_values(brokers, [topic], MIRROR, skip_denied=False).get(topic), None
+        mirror = mirror_config_values(brokers, [topic], MIRROR, skip_denied=False).get(topic)
+        source = None
         if has_mirror and not mirror and (mirror is None or not state.is_mirrored):
             return  # the tenant's mirrors have not created the topic
         if mirror is not None:

@@ -45,7 +45,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, tenant_name_p
 from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_ID_SEPARATOR, TOPIC_SEPARATOR
 
 ID_DIGITS_MAX = 10
-FORBIDDEN, NOT_FOUND = 403, 404
+FORBIDDEN = 403
+NOT_FOUND = 404
 _NAME_THE_TOPIC = "Add /topics/TOPIC to the registry's URL, or use a login that may read only one of these topics"
 _NO_SCHEMAS = RegistryState.of([])
 
@@ -122,7 +123,8 @@ class _Reader:
 
         An id may mean different schemas in different tenants, so it is looked up in the tenant that owns the topic.
         """
-        own, owner = self.own, self._owner(topic)
+        own = self.own
+        owner = self._owner(topic)
         if owner is not None:
             return self._in_foreign_topic(topic, owner)
         lists_uses = urlsplit(own.request.target).path.endswith(("/versions", "/subjects", "/ids"))
@@ -138,7 +140,8 @@ class _Reader:
         Raise RegistryError if the topic does not exist and tenants use the id for different schemas. The record may
         then come from a topic that is no longer shared.
         """
-        tenant, chosen = self.tenant, self._by_id(topic)
+        tenant = self.tenant
+        chosen = self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
             return chosen
         if not self._wanted(self.own.state):
@@ -184,7 +187,8 @@ class _Reader:
 
     def _is_disputed(self, chosen: RegistryRequest) -> bool:
         """Return whether any tenant uses the requested id for a different schema than the one in `chosen`."""
-        content, states = _content(chosen), list(self.whole.state.tenants.values())
+        content = _content(chosen)
+        states = list(self.whole.state.tenants.values())
         return content is not None and any(
             content_of(state, version) != content for state in states for version in self._wanted(state)
         )
@@ -200,7 +204,8 @@ class _Reader:
         Do not stop there if the next origin includes a topic id. The client adds the topic id only after verifying that
         the record was copied unchanged.
         """
-        own, source = self.own, topic
+        own = self.own
+        source = topic
         for origin in origins:
             if TOPIC_ID_SEPARATOR not in origin and self._has_subject_with_id(source):
                 break
@@ -278,7 +283,8 @@ class _Reader:
 
         `owner` holds that tenant's schemas. If the caller may not read the right schema, the id will not be found.
         """
-        own, named = self.own, self._as_shared(topic, owner)
+        own = self.own
+        named = self._as_shared(topic, owner)
         mine = _resolved(own)
         meant = {content_of(owner, version) for version in self._wanted(owner)}
         # A user without a tenant may have written the record. Its schema is then stored outside all tenants, under the

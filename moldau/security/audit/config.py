@@ -13,7 +13,8 @@ ALL = "all"
 FAILURES = "failures"
 DENIED = "denied"
 CHANGES = "changes"
-DROP, REFUSE = "drop", "refuse"
+DROP = "drop"
+REFUSE = "refuse"
 DAY_MS = 86_400_000
 
 

@@ -157,7 +157,8 @@ class AuditEventQueue:
         self._suppressed[host] = self._suppressed.get(host, 0) + 1
 
     def _log_suppressed(self) -> None:
-        counts, self._suppressed = self._suppressed, {}
+        counts = self._suppressed
+        self._suppressed = {}
         for host, count in counts.items():
             self._add(AuditEventType.SUPPRESSED, {"host": host, "refusals": count})
 
@@ -188,7 +189,8 @@ class AuditEventQueue:
 
     def _log_lost(self) -> None:
         """Queue an event that reports how many events were dropped, if any were."""
-        lost, self._lost = self._lost, 0
+        lost = self._lost
+        self._lost = 0
         if lost:
             event = self._maker.event(AuditEventType.LOST, self._clock.wall_ms(), {"events": lost})
             self._waiting.append(event)  # this single small event may exceed the limit

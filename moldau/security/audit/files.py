@@ -47,7 +47,8 @@ class AuditFiles:
     def close(self) -> None:
         if self._handle >= 0:
             self._files.close(self._handle)
-        self._name, self._handle = "", -1
+        self._name = ""
+        self._handle = -1
 
     def _append(self, data: bytes) -> None:
         left = memoryview(data)

@@ -89,7 +89,8 @@ class AuditJournal:
     def _begin(self, writes: list[AuditWrite]) -> None:
         """Start a new file with an opening event that records how the previous file ended."""
         before = self._before if not self._name else AuditFileEnd(self.sequence, self.chain)
-        self._name, self._position = file_name(self.sequence + 1), 0
+        self._name = file_name(self.sequence + 1)
+        self._position = 0
         fields = {"previous": before.chain, "torn_bytes": before.torn, "closed": before.closed}
         writes.append(AuditWrite(self._name, 0, []))
         self._add(writes, self._opening(fields))

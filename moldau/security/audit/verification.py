@@ -62,7 +62,9 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine |
             verdict.first = verdict.first or link.sequence
             verdict.lines += 1
             found_known = found_known or (link.sequence, link.chain) == known
-            previous, torn, first = link, 0, False
+            previous = link
+            torn = 0
+            first = False
     if previous is not None:
         verdict.last = AuditFileEnd(previous.sequence, previous.chain, torn, CLOSED in previous.said)
         if not verdict.last.closed:

@@ -53,7 +53,8 @@ def parse(text: str, *, unsigned: bool = False) -> UnverifiedJwt:
         raise InvalidToken("it does not have three parts")
     header, claims = (_object(part) for part in parts[:2])
     signature = _decoded(parts[2])
-    algorithm, key_id = header.get("alg"), header.get("kid", "")
+    algorithm = header.get("alg")
+    key_id = header.get("kid", "")
     if "crit" in header or "b64" in header:
         raise InvalidToken("its header has unsupported extensions (crit, b64)")
     kind = header.get("typ", "JWT")

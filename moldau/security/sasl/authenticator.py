@@ -77,7 +77,8 @@ class SaslServerAuthenticator:
 
     def close(self) -> None:
         """Drop the mechanisms, to break their reference cycle with the connection."""
-        self._mechanisms, self._exchange = {}, None
+        self._mechanisms = {}
+        self._exchange = None
 
     def handshake(self, mechanism: str) -> bool:
         """Start an exchange with the client's mechanism, and return whether the mechanism is accepted.
@@ -138,7 +139,10 @@ class SaslServerAuthenticator:
             return
         if self.user is not None and exchange.user != self.user:
             raise AuthenticationFailed("Cannot change principals during re-authentication")
-        self.user, self.expires_ms, self.by_token = exchange.user, exchange.expires_ms, exchange.by_token
-        self.tenant, self.groups = exchange.tenant, exchange.groups
+        self.user = exchange.user
+        self.expires_ms = exchange.expires_ms
+        self.by_token = exchange.by_token
+        self.tenant = exchange.tenant
+        self.groups = exchange.groups
         self._exchange = None
         self.state = SaslState.DONE

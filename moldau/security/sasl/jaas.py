@@ -51,7 +51,9 @@ def parse_jaas(text: str) -> LoginModule:
     signs = [token.sign for token in tokens]
     if len(tokens) < 3 or signs[-1] != ";" or signs.count(";") != 1:
         raise ConfigError("a JAAS configuration must have one login module, a flag and options, and end with ';'")
-    module, flag, rest = tokens[0].text, tokens[1].text, signs[2:-1]
+    module = tokens[0].text
+    flag = tokens[1].text
+    rest = signs[2:-1]
     if flag.lower() not in FLAGS:
         raise ConfigError(f"a JAAS configuration needs one of {', '.join(FLAGS)} after its login module")
     if rest != ["", "=", ""] * (len(rest) // 3):
@@ -108,7 +110,8 @@ def _options(tokens: list[_Token]) -> dict[str, str]:
 def _tokens(text: str) -> list[_Token]:
     """Split a JAAS configuration into words, quoted values and punctuation, skipping comments."""
     tokens: list[_Token] = []
-    at, text = 0, text.strip()
+    at = 0
+    text = text.strip()
     while at < len(text):
         match = _TOKEN.match(text, at)
         if match is None:

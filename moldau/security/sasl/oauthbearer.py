@@ -87,7 +87,8 @@ class OAuthBearerSaslServer(SaslServer):
                 "Authentication failed: Client requested an authorization id that is different from the token's "
                 "principal name"
             )
-        self.user, self.expires_ms = bearer.in_tenant(bearer.prefix + bearer.subject), bearer.expires_ms
+        self.user = bearer.in_tenant(bearer.prefix + bearer.subject)
+        self.expires_ms = bearer.expires_ms
         self.tenant, self.groups = bearer.tenant, frozenset(map(bearer.in_tenant, bearer.groups))
         return b""
 

@@ -57,7 +57,8 @@ LIMITS = {
 
 def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
     """Build a Tenant from its stored settings, which the controller has validated. Unknown keys are ignored."""
-    lowest, highest = _below(settings, TOPIC_MIN), _below(settings, TOPIC_MAX)
+    lowest = _below(settings, TOPIC_MIN)
+    highest = _below(settings, TOPIC_MAX)
     bounds = {key: (_number(lowest.get(key)), _number(highest.get(key))) for key in lowest | highest}
     numbers: dict[str, Any] = {field: _number(settings.get(key)) for key, field in LIMITS.items()}
     return Tenant(

@@ -89,7 +89,8 @@ def _elements(data: bytes) -> Iterator[DerElement]:
     at = 0
     while at < len(data):
         begin = at
-        tag, length = data[at], data[at + 1]
+        tag = data[at]
+        length = data[at + 1]
         at += 2
         if length & 0x80:
             count = length & 0x7F

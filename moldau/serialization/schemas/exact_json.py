@@ -9,7 +9,8 @@ from typing import Any, Self
 import msgspec
 
 # A decoded Protobuf message uses these keys for data that its schema does not describe.
-OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
+OPAQUE_BYTES = "@bytes"
+UNKNOWN_FIELDS = "@unknown_fields"
 
 
 class ExactNumber(float):

@@ -186,7 +186,8 @@ def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, l
 
 def _causes(differences: Iterable[SchemaDifference]) -> Iterator[SchemaDifference]:
     """Yield the innermost causes of the differences, each only once."""
-    waiting, seen = list(differences)[::-1], set()
+    waiting = list(differences)[::-1]
+    seen = set()
     while waiting:
         difference = waiting.pop()
         if id(difference) not in seen:
@@ -201,7 +202,8 @@ def _sentence(difference: SchemaDifference, harm: str, *, is_forward: bool) -> s
     # Avro reports both a renamed type and ambiguous aliases as NAME_MISMATCH. Only a renamed type sets `read`.
     kind = "AMBIGUOUS_ALIASES" if difference.kind == "NAME_MISMATCH" and not difference.read else difference.kind
     wording = _WORDINGS.get(kind, _KEYWORD_CHANGED)[is_forward]
-    written, read = difference.written, difference.read
+    written = difference.written
+    read = difference.read
     old, new = (read, written) if is_forward else (written, read)
     field = f'field "{difference.field}"' if difference.field else "the top-level value"
     change, fix = (part.format(field=field, written=written, read=read, old=old, new=new) for part in wording)

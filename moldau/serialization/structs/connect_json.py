@@ -54,7 +54,8 @@ class _TranslatorBuilder:
         node = only_branch(node)
         if node is None or len(others) != 1:
             return None
-        wanted, content = shapes.bare(others[0]), node.schema
+        wanted = shapes.bare(others[0])
+        content = node.schema
         if isinstance(wanted, mi.StructType):
             return self._struct(node, wanted)
         if isinstance(wanted, mi.CollectionType):

@@ -93,7 +93,8 @@ class _JsonDerivation:
             return {"$ref": self._open[info.cls]}
         self._open[info.cls] = pointer
         earlier = before.get("properties", {})
-        properties, required = {}, []
+        properties = {}
+        required = []
         if info.tag_field is not None:
             properties[info.tag_field] = {"enum": [info.tag]}
             required.append(info.tag_field)

@@ -20,8 +20,10 @@ from moldau.serialization.structs import shapes
 
 Field = pb.FieldDescriptorProto
 
-_TIMESTAMP, _DECIMAL = ".google.protobuf.Timestamp", ".confluent.type.Decimal"
-_DATE, _TIME = ".google.type.Date", ".google.type.TimeOfDay"
+_TIMESTAMP = ".google.protobuf.Timestamp"
+_DECIMAL = ".confluent.type.Decimal"
+_DATE = ".google.type.Date"
+_TIME = ".google.type.TimeOfDay"
 _IMPORTS = {
     _DATE: "google/type/date.proto",
     _TIME: "google/type/timeofday.proto",
@@ -70,7 +72,8 @@ def root_message(file: Any, kind: Any) -> str:
 
     This is the message with the same name as the type, or else the file's first message.
     """
-    names, wanted = [message.name for message in file.message_type], shapes.type_name(kind.__name__)
+    names = [message.name for message in file.message_type]
+    wanted = shapes.type_name(kind.__name__)
     space = f".{file.package}" if file.package else ""
     return f"{space}.{wanted if wanted in names else names[0]}" if names else ""
 
@@ -133,7 +136,9 @@ class _ProtobufDerivation:
         if isinstance(inner, mi.DictType) and isinstance(shapes.bare(inner.key_type), mi.StrType):
             entry = _map_entry(message, field.name)
             self._set_item(entry.field[1], inner.value_type, path)
-            field.label, field.type, field.type_name = Field.LABEL_REPEATED, Field.TYPE_MESSAGE, entry.name
+            field.label = Field.LABEL_REPEATED
+            field.type = Field.TYPE_MESSAGE
+            field.type_name = entry.name
         elif isinstance(inner, mi.CollectionType):
             self._set_item(field, inner.item_type, path)
             field.label = Field.LABEL_REPEATED
@@ -175,7 +180,8 @@ class _ProtobufDerivation:
             field.type = kind
             field.ClearField("type_name")
             return
-        field.type, field.type_name = Field.TYPE_MESSAGE, kind
+        field.type = Field.TYPE_MESSAGE
+        field.type_name = kind
         if _IMPORTS[kind] not in self._file.dependency:
             self._file.dependency.append(_IMPORTS[kind])
 

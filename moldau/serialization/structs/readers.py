@@ -60,7 +60,8 @@ def check_readable(kind: Any) -> None:
 
 
 def _json_reader(writer: ParsedSchema, kind: Any, *, validate: bool) -> TypedReader:
-    decode, check = msgspec.json.Decoder(described(kind)).decode, writer.typed_reader(ReadOptions(validate=True))
+    decode = msgspec.json.Decoder(described(kind)).decode
+    check = writer.typed_reader(ReadOptions(validate=True))
     translate = connect_json.translator(writer, kind, writes=False)
 
     def read(data: bytes, start: int) -> Any:

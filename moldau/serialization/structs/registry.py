@@ -202,7 +202,8 @@ class StructRegistry:
                 references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()
                 text: str | None = derived_schema(schema_type, kind, latest)
             else:
-                text, references = None, ()
+                text = None
+                references = ()
             schema = self.cache.schema_to_write(topic, schema_type, text, references, is_key=is_key, record_name=name)
         except SchemaError as error:
             raise ConfigError(f"cannot write to {topic}: {error}") from None

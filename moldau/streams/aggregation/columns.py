@@ -71,7 +71,8 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
         return [PartialColumn(name, FieldType.BYTES, pl.lit(None, pl.Binary), "summary")]
     if aggregate.of is None and aggregate.where is None:
         return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum", COUNT)]
-    of, kind = argument(aggregate, schema), aggregate.result(schema)
+    of = argument(aggregate, schema)
+    kind = aggregate.result(schema)
     field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and aggregate.where is None else None
     present = PartialColumn(
         f"{name}\0count", FieldType.INT, of.count().cast(pl.Int64), "sum", field and COUNT, counted=field
@@ -121,5 +122,6 @@ def finished_column(name: str, aggregate: Aggregate, dtype: pl.DataType | None) 
         return pl.when(pl.col(f"{name}\0count") > 0).then(canonical(pl.col(name), dtype)).alias(name)
     if aggregate.traits.algorithm is not Algorithm.MEAN:
         return canonical(pl.col(name), dtype).alias(name)
-    total, count = canonical(pl.col(f"{name}\0sum"), pl.Float64), pl.col(f"{name}\0count")
+    total = canonical(pl.col(f"{name}\0sum"), pl.Float64)
+    count = pl.col(f"{name}\0count")
     return pl.when(count > 0).then(total / count).otherwise(None).alias(name)

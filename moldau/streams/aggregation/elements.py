@@ -335,7 +335,9 @@ class Elements:
         """Return the elements that form the result, given all elements and their counts, best first."""
         if self._size is None:
             return dict(ordered)
-        best, left, rank = {}, self._size, b""
+        best = {}
+        left = self._size
+        rank = b""
         for element, count in ordered:
             if left <= 0 and not element.startswith(rank):
                 break
@@ -356,7 +358,8 @@ class Elements:
 
     def result(self, best: Counts) -> Any:
         """Decode the best elements into the aggregate's result, which is a single value or a list."""
-        start, once = 8 * len(self._tiebreak), self._aggregate.distinct
+        start = 8 * len(self._tiebreak)
+        once = self._aggregate.distinct
         payloads = [
             element[int.from_bytes(element[-4:]) + start : -4]
             for element, count in best.items()

@@ -60,9 +60,12 @@ class HyperLogLog:
             return 0
         ranks = _entries(state) & 0xFF
         empty = 1 - len(ranks) / _REGISTERS
-        sigma, power, weight = empty, empty, 1.0
+        sigma = empty
+        power = empty
+        weight = 1.0
         while (power := power * power) * weight > 1e-12:
-            sigma, weight = sigma + power * weight, 2 * weight
+            sigma = sigma + power * weight
+            weight = 2 * weight
         total = _REGISTERS * sigma + float(np.ldexp(1.0, -ranks).sum())
         return round(_REGISTERS**2 / (2 * math.log(2)) / total)
 

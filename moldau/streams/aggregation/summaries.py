@@ -195,7 +195,8 @@ class Accumulation:
 
     def changes(self, rows: GroupedRows) -> dict[int, list[tuple[Any, int]]]:
         """Return the values of each group, each with 1 for an insert or -1 for a retraction."""
-        frame, by_group = self._arguments.selected(rows), defaultdict(list)
+        frame = self._arguments.selected(rows)
+        by_group = defaultdict(list)
         values = self._arguments.values(frame, rows.batch)
         for group, value, sign in zip(frame[GROUP].to_list(), values, frame[SIGN].to_list(), strict=True):
             by_group[group].append((value, sign))

@@ -172,7 +172,8 @@ class SumTally(RowTally):
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
         """Return the exact sum of each group as (count, mantissa, exponent, NaN count, +inf count, -inf count)."""
         assert rows.groups is not None
-        groups, column = rows.groups, read_column(rows.frame, self._of)
+        groups = rows.groups
+        column = read_column(rows.frame, self._of)
         signs = _signs(rows, column)
         column = column.fill_null(0) if column.null_count() and not column.dtype.is_decimal() else column
         exponents = np.zeros(len(groups.firsts), np.int64)
@@ -192,9 +193,12 @@ class SumTally(RowTally):
         count, total, least, nans, infinite, negative = change
         if state is not None:
             count += state[0]
-            nans, infinite, negative = nans + state[3], infinite + state[4], negative + state[5]
+            nans = nans + state[3]
+            infinite = infinite + state[4]
+            negative = negative + state[5]
             if state[2] < least:
-                total, least = total << (least - state[2]), state[2]
+                total = total << (least - state[2])
+                least = state[2]
             total += int(state[1], 16) << (state[2] - least)
         return [count, f"{total:x}", least, nans, infinite, negative] if count > 0 else None
 
@@ -203,7 +207,8 @@ class SumTally(RowTally):
         if state is None and self._null_if_empty:
             return None
         count, digits, least, nans, infinite, negative = state or (0, "0", 0, 0, 0, 0)
-        total, kind = int(digits, 16), self._kind
+        total = int(digits, 16)
+        kind = self._kind
         if nans or infinite or negative:
             return math.nan if nans or (infinite and negative) else math.inf if infinite else -math.inf
         if self._family == "int":
@@ -248,9 +253,11 @@ def _float_sums(numbers: npt.NDArray[np.float64], groups: Groups) -> tuple[npt.N
 
     Each iteration adds the highest remaining bits of all numbers. It takes so few bits that their sum fits in 64 bits.
     """
-    exponents, totals = np.zeros(len(groups.firsts), np.int64), np.zeros(len(groups.firsts), object)
+    exponents = np.zeros(len(groups.firsts), np.int64)
+    totals = np.zeros(len(groups.firsts), object)
     np.minimum.at(exponents, groups.numbers, np.frexp(numbers)[1].astype(np.int64) - _MANTISSA_BITS)
-    lowest, bits = int(exponents.min()), 63 - len(numbers).bit_length()
+    lowest = int(exponents.min())
+    bits = 63 - len(numbers).bit_length()
     while largest := float(np.abs(numbers).max()):
         exponent = max(lowest, math.frexp(largest)[1] - bits)
         digits = np.trunc(np.ldexp(numbers, -exponent))

@@ -35,7 +35,8 @@ logger = logging.getLogger("moldau.streams")
 
 # Fixed size estimates that count towards `revise_bytes`. Actual sizes are not used, because adding a column would then
 # change which records expire.
-_WINDOW_BYTES, _ROW_BYTES = 1024, 24
+_WINDOW_BYTES = 1024
+_ROW_BYTES = 24
 _WINDOWS_AT_ONCE = 100  # the most windows to close in one step; each takes about a millisecond
 _ROWS_AT_ONCE = 1 << 14
 
@@ -180,7 +181,9 @@ class WindowRules:
         final = max(closings.final_before, self._ended_before(progress.shown))
         before = max(final, self._ended_before(progress.closing))
         if unfinished := self._close(before, final, now_ms):
-            final, before, progress = min(final, unfinished[0]), min(before, unfinished[0]), TimeProgress()
+            final = min(final, unfinished[0])
+            before = min(before, unfinished[0])
+            progress = TimeProgress()
         self._open_since, self.closed_before = before, max(self.closed_before, before)
         if final > closings.final_before:
             for window in closings.finalize(final):
@@ -214,7 +217,8 @@ class WindowRules:
 
         The results of windows that start at or after the time `final` can still be corrected later.
         """
-        closings, starts = self._closings, list(islice(ended, _WINDOWS_AT_ONCE))
+        closings = self._closings
+        starts = list(islice(ended, _WINDOWS_AT_ONCE))
         after = b"" if closings.cursor is None else closings.cursor.last_group
         pieces = self._store.emit_closed(starts, after, most_rows)
         for window, piece in zip(starts, pieces, strict=False):
@@ -228,7 +232,8 @@ class WindowRules:
         """Emit early results if a new interval has begun. After a restart, every group counts as changed."""
         if not self._group.early_ms:
             return
-        last, self._early_tick = self._early_tick, now_ms // self._group.early_ms
+        last = self._early_tick
+        self._early_tick = now_ms // self._group.early_ms
         if last not in (None, self._early_tick):
             self._store.emit_early(list(self._open(before, FUTURE)), every_group=not self._has_emitted_early)
             self._has_emitted_early = True

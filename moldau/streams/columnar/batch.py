@@ -152,7 +152,8 @@ class ColumnBatch:
         """
         present = self.frame.columns
         missing = [name for name in names if name not in present or self.frame[name].dtype.is_object()]
-        columns, values = [], None
+        columns = []
+        values = None
         for name in missing:
             if name.startswith(RECORD_MARK):
                 column: pl.Series | None = _record_column(name, self.frame)

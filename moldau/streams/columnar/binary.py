@@ -65,14 +65,17 @@ def taken(column: pl.Series, at: Numbers) -> pl.Series:
             import pyarrow as pa
 
             return column.rechunk()[arrow_column(pa.uint32(), at >= 0, np.maximum(at, 0).astype(np.uint32))]
-        column, at = pl.concat([_NULL, column]), at + 1
+        column = pl.concat([_NULL, column])
+        at = at + 1
     return take_columns([column], at)[0]
 
 
 def replaced(spans: ValueSpans, at: Numbers, values: ValueSpans) -> ValueSpans:
     """Return a copy of `spans` that has other values at the given indexes."""
-    begins, sizes = spans.begins.copy(), spans.sizes.copy()
-    begins[at], sizes[at] = values.begins + len(spans.data), values.sizes
+    begins = spans.begins.copy()
+    sizes = spans.sizes.copy()
+    begins[at] = values.begins + len(spans.data)
+    sizes[at] = values.sizes
     return ValueSpans(np.concatenate([spans.data, values.data]), begins, sizes)
 
 
@@ -244,7 +247,8 @@ def pack(lengths: Numbers, items: pl.Series, *numbers: Numbers) -> ValueSpans:
 
 def unpack(packed: ValueSpans, width: int = 0) -> Lists:
     """Decode the output of `pack`, with `width` integers per item. Null and an empty value give an empty list."""
-    (data, begins, sizes), head = packed, _head(width)
+    data, begins, sizes = packed
+    head = _head(width)
     lengths = np.zeros(len(sizes), np.int64)
     lengths[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, 4)).concatenated()[0].view(">i4")
     heads = ValueSpans(data, begins + 4, lengths * head.itemsize).concatenated()[0].view(head)

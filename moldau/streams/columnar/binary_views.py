@@ -50,7 +50,8 @@ def grouped_values(numbers: Numbers, columns: Sequence[pl.Series], kernels: Modu
     count = 0
     for column in columns:
         if count < len(numbers):
-            earlier, numbers = numbers, np.empty_like(firsts)
+            earlier = numbers
+            numbers = np.empty_like(firsts)
             slots = np.zeros(1 << bits, np.uint32)
             count = kernels.number_views(*views_of(column), earlier, _MULTIPLIER, bits, slots, firsts, numbers)
     return firsts[:count], numbers

@@ -154,17 +154,20 @@ class _Output:
 
         Nothing is appended if the frame is invalid or uses other options than Kafka's clients do.
         """
-        start, at = self.size, _FIRST_BLOCK
+        start = self.size
+        at = _FIRST_BLOCK
         if (checksum := _LZ4_STARTS.get(bytes(frame[: _FIRST_BLOCK - 1]))) is None:
             return False
         while at + 4 <= len(frame) and self.size - start <= MAX_DECOMPRESSED - _BLOCK_BYTES:
             size = int.from_bytes(frame[at : at + 4], "little")
-            begin, at = at + 4, at + 4 + size % _STORED
+            begin = at + 4
+            at = at + 4 + size % _STORED
             if not size and at == len(frame):
                 return True
             if not size or at > len(frame):
                 break
-            block, at = frame[begin:at], at + checksum
+            block = frame[begin:at]
+            at = at + checksum
             if size >= _STORED:
                 self.append(block)
                 continue

@@ -79,7 +79,8 @@ def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> lis
     count = len(indexes)
     indexes = indexes.astype(np.uint32, copy=False)
     if count < QUERY_ROWS:
-        columns, data = list(columns), indexes.tobytes()
+        columns = list(columns)
+        data = indexes.tobytes()
         if _ALL_INDEXES.startswith(data) and set(map(len, columns)) == {count}:
             return [column.rechunk() for column in columns]
         rows = _index_column(data)

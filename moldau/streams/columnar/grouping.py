@@ -24,7 +24,8 @@ _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can 
 _INDEX = "\0index"
 # A run is a series of adjacent rows with equal keys. If the average run has at least _RUN_ROWS rows, whole runs are
 # grouped instead of single rows.
-_RUN_ROWS, _SAMPLE_ROWS = 256, 16
+_RUN_ROWS = 256
+_SAMPLE_ROWS = 16
 _SLOTS_PER_ROW = 8  # Keys are hashed if direct indexing would need more slots per row than this.
 
 
@@ -65,7 +66,8 @@ class Groups(NamedTuple):
             kernels.find_extremes(self.numbers, values, is_max, extremes, rows)
             return rows
         (np.maximum if is_max else np.minimum).at(extremes, self.numbers, values)
-        tied, rows = np.flatnonzero(values == extremes[self.numbers]), np.full(len(extremes), len(values))
+        tied = np.flatnonzero(values == extremes[self.numbers])
+        rows = np.full(len(extremes), len(values))
         np.minimum.at(rows, self.numbers[tied], tied)
         return rows
 
@@ -92,7 +94,8 @@ def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
         numbers = np.array([known.setdefault(key, len(known)) for key in runs], np.int64)
         firsts = starts[np.unique(numbers, return_index=True)[1]]
         return Groups(firsts, np.repeat(numbers, np.diff(starts, append=len(keys[0]))))
-    words, hashed = [], []
+    words = []
+    hashed = []
     for column, integers in zip(keys, cells, strict=True):
         if column.dtype == pl.Int64 or integers.view(np.int32)[:, 0].max() <= _INLINE_BYTES:
             words += list(integers.T)
@@ -111,17 +114,22 @@ def _groups_of_words(words: list[Numbers]) -> Groups:
     If the values of the first column lie in a narrow range, they are used as array indexes. Otherwise the keys are
     hashed.
     """
-    count, hashing, kernels = len(words[0]), load_kernels(), load_kernels("grouping_kernels")
+    count = len(words[0])
+    hashing = load_kernels()
+    kernels = load_kernels("grouping_kernels")
     assert hashing is not None
     assert kernels is not None
     words = [column for column in words if column[0] != column[-1] or (column != column[0]).any()]
     if not words:
         return Groups(np.zeros(1, np.int64), np.zeros(count, np.int64))
-    firsts, numbers, groups = np.empty(count, np.int64), np.empty(count, np.int64), -1
+    firsts = np.empty(count, np.int64)
+    numbers = np.empty(count, np.int64)
+    groups = -1
     least = int(words[0].min())
     if (span := int(words[0].max()) - least + 1) <= _SLOTS_PER_ROW * count:
         others = np.array(words[1:], np.int64).reshape(-1, count)
-        slots, earlier = np.zeros(span, np.uint32), np.empty(count, np.uint32)
+        slots = np.zeros(span, np.uint32)
+        earlier = np.empty(count, np.uint32)
         groups = kernels.number_by_slots(words[0] - least, others, slots, earlier, firsts, numbers)
     if groups < 0:
         bits = (count * 3 // 2).bit_length()
@@ -205,7 +213,8 @@ def sort_order(*columns: Numbers) -> Numbers:
     if int(codes.max()) >> (63 - bits):
         order = np.argsort(codes)  # several times faster than a stable sort
         ranks = np.cumsum(np.diff(codes[order], prepend=0) != 0)
-        codes, indexes = ranks, order
+        codes = ranks
+        indexes = order
     codes <<= bits
     codes |= indexes
     codes.sort()
@@ -215,7 +224,8 @@ def sort_order(*columns: Numbers) -> Numbers:
 
 def _packed(columns: Sequence[Numbers]) -> Numbers | None:
     """Pack integer columns into one non-negative sort key per row. Return None if that needs over 63 bits."""
-    codes, size = None, 1
+    codes = None
+    size = 1
     for values in columns:
         least = int(values.min())
         span = int(values.max()) - least + 1

@@ -25,7 +25,8 @@ from moldau.streams.columnar.projections.avro_plan import Path
 from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 
 _GROWTH_BYTES = 32  # The kernel makes a value at most this much longer.
-_NAME, _END = re.compile(rb'\s*[{,]\s*"[^"\\]*(?:\\.[^"\\]*)*"\s*:\s*'), re.compile(rb"\s*}")
+_NAME = re.compile(rb'\s*[{,]\s*"[^"\\]*(?:\\.[^"\\]*)*"\s*:\s*')
+_END = re.compile(rb"\s*}")
 _STEP = np.dtype([(name, np.int64) for name in ("text_size", "cell", "skip", *CellRule._fields)])
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -46,14 +47,19 @@ class Matches:
         self, records: ValueSpans, opened: Sequence[Path] = (), fixed: Sequence[Path] = (), decode: Any = None
     ) -> None:
         self._kernels = cast(Any, load_kernels("template_kernels"))
-        self._data, self._decode, self._is_match = records.data, decode, np.zeros(len(records.sizes), bool)
+        self._data = records.data
+        self._decode = decode
+        self._is_match = np.zeros(len(records.sizes), bool)
         sample = (first := records.taken((records.sizes > 0).nonzero()[0][:1])).to_list()[0] or b""
         cells = {path: span for path, span in _cells(sample, 0, (), opened, decode is None) if path not in fixed}
         edges = np.array([0, *(edge for span in cells.values() for edge in span), len(sample)]) + first.begins[0]
-        self.cells, self._skips = {path: cell for cell, path in enumerate(cells)}, edges[1::2] - edges[::2]
-        bounds, matches = np.empty((len(records.sizes), len(cells) + 1), np.int64), self._is_match
+        self.cells = {path: cell for cell, path in enumerate(cells)}
+        self._skips = edges[1::2] - edges[::2]
+        bounds = np.empty((len(records.sizes), len(cells) + 1), np.int64)
+        matches = self._is_match
         self._kernels.split(*records, edges[::2].copy(), self._skips, bounds, matches)
-        self.at, self._bounds = matches.nonzero()[0], bounds if matches.all() else bounds[matches]
+        self.at = matches.nonzero()[0]
+        self._bounds = bounds if matches.all() else bounds[matches]
 
     def spans(self, cell: int | Numbers, at: slice | Numbers = np.s_[:]) -> ValueSpans:
         """Return the JSON of a cell in the matching records."""
@@ -88,13 +94,16 @@ class Matches:
 
     def _write(self, texts: list[bytes], outputs: Sequence[Output]) -> tuple[ValueSpans, bool]:
         """Build the JSON for each matching record, by alternating the constant `texts` with converted field values."""
-        cells, count = [self.cells[output.path] for output in outputs], len(self.at)
+        cells = [self.cells[output.path] for output in outputs]
+        count = len(self.at)
         parts = zip(texts, [*cells, -1], [*(output.rule for output in outputs), CellRule(0)], strict=True)
         steps = np.array([(len(text), cell, self._skips[cell], *rule) for text, cell, rule in parts], _STEP)
         size = (
             np.diff(np.einsum("ij->j", self._bounds))[cells].sum() + count * (steps["text_size"] + _GROWTH_BYTES).sum()
         )
-        out, ends, gaps = np.empty(size, "u1"), np.zeros(count + 1, "i8"), np.empty((count * len(cells), 3), "i8")
+        out = np.empty(size, "u1")
+        ends = np.zeros(count + 1, "i8")
+        gaps = np.empty((count * len(cells), 3), "i8")
         joined = np.frombuffer(b"".join(texts), np.uint8)
         rows, columns, places = gaps[: self._kernels.write(self._data, self._bounds, steps, joined, out, ends, gaps)].T
         if not len(rows):
@@ -106,7 +115,8 @@ class Matches:
 
         refused = self.spans(steps["cell"][columns], rows).to_column().to_list()
         fills = spans_of(binary([*attempted(encode, columns.tolist(), self.at[rows].tolist(), refused), b""]))
-        cuts, sizes = np.concatenate([[0], places, ends[-1:]]), np.diff(ends)
+        cuts = np.concatenate([[0], places, ends[-1:]])
+        sizes = np.diff(ends)
         np.add.at(sizes, rows, np.maximum(fills.sizes[:-1], 0))
         filled = ValueSpans(
             zipped(ValueSpans(out, cuts[:-1], np.diff(cuts)), fills).data, sizes.cumsum() - sizes, sizes
@@ -121,7 +131,8 @@ def _cells(data: bytes, start: int, path: Path, opened: Sequence[Path], may_wrap
     Raise one of the exceptions in `UNREADABLE` if a name is repeated. If `may_wrap` is true and the object is Kafka
     Connect's wrapper of `schema` and `payload`, yield only the payload's fields.
     """
-    members, end = _members(data), 0
+    members = _members(data)
+    end = 0
     for name, raw in members.items():
         begin = _NAME.match(data, end).end()  # type: ignore[union-attr]
         end = data.index(value := bytes(raw), begin, begin + len(raw)) + len(raw)
@@ -137,7 +148,8 @@ def _cells(data: bytes, start: int, path: Path, opened: Sequence[Path], may_wrap
 
 def attempted(function: Callable[..., Any], *arguments: Iterable[Any]) -> list[Any]:
     """Call a function like `map` does. The result of a call that raises one of `UNREADABLE` is None."""
-    results, calls = list[Any](), map(function, *arguments)
+    results = list[Any]()
+    calls = map(function, *arguments)
     while True:
         with suppress(*UNREADABLE):
             results.extend(calls)  # After an error, the list keeps the earlier results, and `calls` can continue.

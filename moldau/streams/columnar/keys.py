@@ -106,12 +106,15 @@ def integer_keys(column: pl.Series) -> pl.Series:
     """Format an Int64 column as record keys. Values that repeat often are formatted only once."""
     if len(column) >= _LOOKUP_ROWS and not column.null_count():
         values = column.to_numpy()
-        least, distinct = int(values.min()), None
+        least = int(values.min())
+        distinct = None
         if 2 * (span := int(values.max()) - least + 1) < len(values):
-            distinct, indexes = least + np.arange(span), values - least
+            distinct = least + np.arange(span)
+            indexes = values - least
         elif 4 * np.count_nonzero(is_last := values[1:] != values[:-1]) < len(values):
             lasts = np.append(np.flatnonzero(is_last), len(values) - 1)
-            distinct, indexes = values[lasts], np.repeat(np.arange(len(lasts)), np.diff(lasts, prepend=-1))
+            distinct = values[lasts]
+            indexes = np.repeat(np.arange(len(lasts)), np.diff(lasts, prepend=-1))
         if distinct is not None:
             return take_columns([pl.Series(column.name, distinct).cast(pl.String).cast(pl.Binary)], indexes)[0]
     return column.cast(pl.String).cast(pl.Binary)

@@ -52,7 +52,8 @@ def concat_owned(parts: Sequence[tuple[pl.DataFrame, Owners]]) -> tuple[pl.DataF
     """Concatenate frames, and the partitions of their rows."""
     if len(parts) == 1:
         return parts[0]
-    frame, first = concat_rows([rows for rows, _ in parts]), parts[0][1]
+    frame = concat_rows([rows for rows, _ in parts])
+    first = parts[0][1]
     if all(isinstance(owners, int) and owners == first for _, owners in parts):
         return frame, first
     return frame, np.concatenate([np.full(rows.height, owners) for rows, owners in parts])

@@ -78,7 +78,8 @@ _NUMBERS = ("int", "float", "decimal")
 
 def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
     """Compile an expression to polars. Raise ValueError for an unknown field, and TypeError for a wrong type."""
-    compiled, kind = _compiled(expr, schema, None), type_of(expr, schema)
+    compiled = _compiled(expr, schema, None)
+    kind = type_of(expr, schema)
     if isinstance(expr, LiteralExpr) or not _has_times(kind):
         return compiled
     # Check the range of the final result only. An operand may be out of range and still be valid in a comparison. For
@@ -133,7 +134,8 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
             return pl.lit(to_column("literal", kind, [expr.value])).first()
         return pl.lit(to_cell(kind, expr.value), dtype=DTYPES[kind]) if kind.has_column else pl.lit(expr.value)
     assert isinstance(expr, OperationExpr)
-    name, first = expr.name, _compiled(expr.of[0], schema, only)
+    name = expr.name
+    first = _compiled(expr.of[0], schema, only)
     if name == "when":
         is_true = first.fill_null(False)
         branches = [
@@ -211,7 +213,8 @@ def _cast(value: pl.Expr, given: FieldType, kind: FieldType) -> pl.Expr:
     if (source, target) == ("int", "datetime"):
         return _datetime(value.cast(pl.Int128) * 1000)
     if (source, target) == ("decimal", "int"):  # Truncate explicitly, because a cast would round.
-        unit, digits = pl.lit(10**given.scale, pl.Int128), value.to_physical()
+        unit = pl.lit(10**given.scale, pl.Int128)
+        digits = value.to_physical()
         return (digits.abs() // unit * digits.sign()).cast(pl.Int64)
     is_parsed = target in ("decimal", "datetime", "date") and source != "int"
     if is_parsed or (target == "str" and source in ("decimal", "datetime")):

@@ -71,7 +71,8 @@ class ValueSpans(NamedTuple):
         if len(self.sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
             joined = bytearray().join(filter(None, self.to_list()))
             return np.frombuffer(joined, np.uint8), np.concatenate([[0], np.maximum(self.sizes, 0).cumsum()])
-        data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
+        data = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8)
+        ends = np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
         return data, ends
 
@@ -234,7 +235,8 @@ class RecordColumns:
         """All values in one buffer, one per line. It is None if `spans` is None or a value contains a line feed."""
         if self.spans is None:
             return None
-        data, kernels = self.packed()[0], None if self._spans is None else load_kernels()
+        data = self.packed()[0]
+        kernels = None if self._spans is None else load_kernels()
         count = np.count_nonzero(data == _LINE) if kernels is None else kernels.count_lines(data)
         return data.data if count == len(self) else None
 
@@ -298,7 +300,8 @@ def from_lists(
     headers: Sequence[Iterable[tuple[str, str | bytes | None]]] = (),
 ) -> RecordColumns:
     packed = headers_column(list(map(pack_headers, headers))) if any(headers) else None
-    times, positions = np.asarray(timestamps, np.int64), np.asarray(offsets, np.int64)
+    times = np.asarray(timestamps, np.int64)
+    positions = np.asarray(offsets, np.int64)
     return RecordColumns(pl.Series(keys, dtype=pl.Binary), values, times, positions, headers=packed)
 
 
@@ -352,8 +355,10 @@ def _compiled(parts: Sequence[FetchedPartition], kernels: ModuleType) -> tuple[R
     counts = list(map(record_count, parts))
     if not 0 <= (count := sum(counts)) <= len(data):
         raise CorruptData(f"batches of {len(data)} bytes cannot hold {count} records")
-    begins, sizes = np.empty((3, count), np.int64), np.empty((3, count), np.int64)
-    timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
+    begins = np.empty((3, count), np.int64)
+    sizes = np.empty((3, count), np.int64)
+    timestamps = np.empty(count, np.int64)
+    offsets = np.empty(count, np.int64)
     first_bytes = np.empty(count, np.uint8)
     if (corrupt := kernels.read_records(data, batches, ends, begins, sizes, timestamps, offsets, first_bytes)) >= 0:
         raise CorruptData(f"a record of the batch at offset {batches[corrupt, BASE_OFFSET]} is corrupt")

@@ -31,7 +31,8 @@ from moldau.streams.dsl.values.value_classes import is_model
 logger = logging.getLogger("moldau.streams")
 
 # The check for overlong numbers is slow, so it samples only the first bytes of the first batches.
-_FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096
+_FRACTION_SAMPLES = 100
+_SAMPLE_BYTES = 4096
 # Matches a number with more than 17 significant digits, which is more than a float can hold.
 _LONG_FRACTION = re.compile(rb"[:,\[] ?-?(?=\d+\.)[0.]*+(?:\d\.?){17}[0.]*+[1-9]")
 _LINES_MIN = 256  # Fewer values than this are decoded faster one by one than as lines.
@@ -163,7 +164,8 @@ class ValueSerde:
 
     def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
         """Return the successfully decoded values, and an error for each invalid value."""
-        rows, broken = [], []
+        rows = []
+        broken = []
         for value in self._each(values):
             if isinstance(value, Broken):
                 broken.append(value)

@@ -88,7 +88,8 @@ def accepts_any_name(kind: Any) -> bool:
 
 def _mirrored(kind: Any, is_read: bool, within: tuple[type, ...]) -> Any:
     """Return a type annotation with its dataclasses, TypedDicts and models replaced by equivalent Structs."""
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if origin is None:
         return _mirrored_class(kind, is_read, within) if isinstance(kind, type) else kind
     inner = tuple(_mirrored(argument, is_read, within) for argument in arguments)

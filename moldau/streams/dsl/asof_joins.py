@@ -93,7 +93,10 @@ def add_asof_join(
     timestamp plus a constant, and the constant is the same on both sides.
     """
     left, right = steps
-    how, name, grace, revise_bytes = options.how, options.name, options.grace, options.revise_bytes
+    how = options.how
+    name = options.name
+    grace = options.grace
+    revise_bytes = options.revise_bytes
     if how not in ("inner", "left"):
         raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
     if comparison not in _COMPARISONS:

@@ -86,7 +86,8 @@ def add_async_step(
     """Check the options, add a step that calls an async function after `step`, and return the new step."""
     if kind != "flat_map" and inspect.isasyncgenfunction(function):
         raise TypeError(f"the function of {kind} must return its result; use flat_map for a generator")
-    concurrency, retries = options.get("concurrency", CONCURRENCY), options.get("retries", 0)
+    concurrency = options.get("concurrency", CONCURRENCY)
+    retries = options.get("retries", 0)
     for what, number, least in (("concurrency", concurrency, 1), ("retries", retries, 0)):
         if type(number) is not int or number < least:
             raise ValueError(f"{what} must be an int of at least {least}, not {number!r}")

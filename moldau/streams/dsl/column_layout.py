@@ -66,7 +66,8 @@ class CellOrder:
         self, layout: ColumnLayout, names: Sequence[str], empty: Sequence[Any] = (), before: int = 0, after: int = 0
     ) -> None:
         cells = layout.cells if layout.is_edited else tuple(names)
-        self.is_edited, self.empty = layout.is_edited, empty
+        self.is_edited = layout.is_edited
+        self.empty = empty
         self.positions = [cells.index(name) for name in names]
         self._sources = [None if cell is None else before + names.index(cell) for cell in cells]
         self._before, self._after = before, after

@@ -89,7 +89,8 @@ class ConsistencyPlan:
 
     def _steps_before(self, output: Step) -> list[Step]:
         """Return the steps that lead to an output, the nearest first."""
-        steps, seen = [output], {output}
+        steps = [output]
+        seen = {output}
         for step in steps:
             steps += [earlier for earlier in self._inputs[step] if earlier not in seen]
             seen.update(self._inputs[step])

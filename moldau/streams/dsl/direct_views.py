@@ -80,7 +80,8 @@ def add_direct_view(stored: Step, key: Sequence[str], own_steps: Iterable[str]) 
 
     `key` has the fields of the view's record key. `own_steps` names the stateful steps of the view's query.
     """
-    node, selection = stored.what, stored.previous
+    node = stored.what
+    selection = stored.previous
     assert isinstance(node, MaterializedNode)
     assert selection is not None
     assert isinstance(selection.what, SelectNode)

@@ -28,7 +28,8 @@ def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = l
 
     `of_source` supplies the types for keys that come unchanged from a source topic.
     """
-    what, source = step.what, step.previous
+    what = step.what
+    source = step.previous
     if isinstance(what, SourceNode):
         return of_source(what)
     if isinstance(what, StoredAggregationNode):
@@ -60,7 +61,8 @@ def check_key_types(left: Step, on: Sequence[FieldType], table: Step) -> None:
 
     `on` holds the types of the join key. It is empty if the join uses the record key of `left`.
     """
-    parts, wanted = list(on) or key_types(left), key_types(table)
+    parts = list(on) or key_types(left)
+    wanted = key_types(table)
     if not (parts and wanted):
         return
     side = "on=" if on else f"the key of {left.label}"
@@ -83,7 +85,8 @@ def check_key_order(step: Step, key_type: type) -> None:
 
     The parts fill the fields by position, so a different order would silently swap their values.
     """
-    names, parts = [field.name for field in fields_of_class(key_type) or ()], _key_names(step)
+    names = [field.name for field in fields_of_class(key_type) or ()]
+    parts = _key_names(step)
     if any(name != part and name in parts for name, part in zip(names, parts, strict=False)):
         raise ValueError(f"the fields of {key_type.__name__} must be in the order of the key: {', '.join(parts)}")
 

@@ -47,5 +47,6 @@ def add_keyed_rows(source: Step, name: str, register: Callable[[str], None]) -> 
     is_windowed = not (source.is_table or source.follows_table)
     node = KeyedRowsNode(registered_name(name, default_name(source, "rekeyed"), register), source.value, is_windowed)
     step = add_operator(node, source.value, [OperatorInput(source, is_timed=False)], is_updating=True)
-    step.is_table, step.becomes_final = not is_windowed, source.becomes_final
+    step.is_table = not is_windowed
+    step.becomes_final = source.becomes_final
     return step

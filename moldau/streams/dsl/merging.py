@@ -107,7 +107,8 @@ def registered_name(name: str, default: str, register: Callable[[str], None]) ->
     if name:
         register(checked_name(name, "a step"))
         return name
-    numbers, name = count(2), default
+    numbers = count(2)
+    name = default
     while True:
         try:
             register(name)

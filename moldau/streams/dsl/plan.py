@@ -174,7 +174,10 @@ class ExecutionPlan:
     def use_stored_names(self, names: Mapping[str, str]) -> None:
         """Make renamed steps keep their internal topics. `names` maps current names to stored names."""
         if names != self.stored_names:
-            self.stored_names, self.tables, self.joins, self.operators = names, {}, {}, {}
+            self.stored_names = names
+            self.tables = {}
+            self.joins = {}
+            self.operators = {}
             self._add_stages()
 
     def use_view_form(self, *, is_direct: bool) -> None:
@@ -184,7 +187,9 @@ class ExecutionPlan:
         forms.link()
         self.direct_views = dict(forms.views) if is_direct else {}
         if any((name in self.operators) == is_direct for name in forms.views):
-            self.tables, self.joins, self.operators = {}, {}, {}
+            self.tables = {}
+            self.joins = {}
+            self.operators = {}
             self._add_stages()
 
     def stored_name(self, name: str) -> str:
@@ -401,7 +406,8 @@ class ExecutionPlan:
         These offsets are not passed through an aggregation or a stream-table join. After such a step, table lookups
         rely on event time instead.
         """
-        what, tracked = input.root.what, input.tracked_topics
+        what = input.root.what
+        tracked = input.tracked_topics
         if isinstance(what, SourceNode):
             tracked[what.topic] = input.root.is_table
         elif isinstance(what, OperatorNode) and not tracked:
@@ -447,10 +453,12 @@ class ExecutionPlan:
         what = step.what
         if isinstance(what, AggregationNode | OperatorNode):
             stage = self.tables[what.name] if isinstance(what, AggregationNode) else self.operators[what.name]
-            repartition, kept = stage.repartition, f"state in {stage.changelog}"
+            repartition = stage.repartition
+            kept = f"state in {stage.changelog}"
         elif isinstance(what, JoinNode):
             join = self.joins[what.name]
-            repartition, kept = join.repartition, f"the {'global ' * what.table.is_global}table in {join.table}"
+            repartition = join.repartition
+            kept = f"the {'global ' * what.table.is_global}table in {join.table}"
         else:
             return []
         if repartition in self.joining_topics:

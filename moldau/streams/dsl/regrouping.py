@@ -106,7 +106,8 @@ def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> S
 
 def _check_retractable(source: Step, what: AggregationNode) -> None:
     """Raise ValueError if the aggregation cannot handle the retractions that `source` emits."""
-    name, window = what.name, what.group.window
+    name = what.name
+    window = what.group.window
     if what.reduces:
         raise ValueError(f"{name} cannot reduce updated results: use accumulate() with an accumulator that can retract")
     if window is not None and window.by_clock:

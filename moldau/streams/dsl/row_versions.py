@@ -274,7 +274,8 @@ class _Builder:
         if isinstance(what, AggregationNode):
             what = StoredAggregationNode(what.name, what, step.value, source.is_updating, source.has_event_time, False)
         rows = Versions(source, False, True) if source.has_event_time else self.versions(source, Backdating.NONE)
-        by, nulls = list(what.aggregation.group.by.values()), what.aggregation.group.has_nulls
+        by = list(what.aggregation.group.by.values())
+        nulls = what.aggregation.group.has_nulls
         if rows.has_spans:
             node = GroupVersionsNode(self._next_name(), what, **self._options(backdating, rows))
             return _with_spans(node, step, [OperatorInput(rows.step, by, groups_nulls=nulls)])
@@ -296,7 +297,9 @@ class _Builder:
             ]
         inputs = [input._replace(step=rows.step) for input, rows in zip(step.inputs, sources, strict=True)]
         copy = _table(replace(what, name=self._next_name()), step, inputs)
-        copy.is_table, copy.follows_table, copy.is_rekeyed = step.is_table, step.follows_table, step.is_rekeyed
+        copy.is_table = step.is_table
+        copy.follows_table = step.follows_table
+        copy.is_rekeyed = step.is_rekeyed
         return Versions(copy, has_spans, any(rows.is_timed for rows in sources))
 
     def _next_name(self) -> str:

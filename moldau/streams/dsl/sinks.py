@@ -87,7 +87,9 @@ def add_sink(
 
     `options` is a template that is copied for each topic.
     """
-    form, key_format, key_type = options.format, options.key_format, options.key_type
+    form = options.format
+    key_format = options.key_format
+    key_type = options.key_type
     if checked_format(form, step.value) in REGISTRY_FORMATS and step.value.schema.is_open:
         raise TypeError(f"no {form} schema can be derived for a plain dict: declare its fields, or select() them")
     if options.tombstones and not (isinstance(topic, str) and step.has_source_keys):

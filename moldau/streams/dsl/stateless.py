@@ -202,7 +202,8 @@ class RouteNode(StatelessNode):
 
 def add_select(step: Step, fields: Sequence[str], named: Mapping[str, object], *, keeps_others: bool) -> Step:
     """Add a `select` step and return it. With `keeps_others`, add a `with_columns` step instead."""
-    value, call = step.value, "with_columns" if keeps_others else "select"
+    value = step.value
+    call = "with_columns" if keeps_others else "select"
     if not all(isinstance(name, str) for name in fields):
         raise TypeError("select takes names of fields, and expressions with a name, as in select(total=col(...))")
     names = [*(column_name(name, value) for name in fields), *named]
@@ -277,7 +278,8 @@ def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], val
     _function(function, "map_record")
     hint = typing.get_type_hints(function).get("return") if value is None and hasattr(function, "__code__") else None
     while typing.get_args(hint) and value is None:  # find X in StreamRecord[X] or list[StreamRecord[X]]
-        is_record, hint = typing.get_origin(hint) is StreamRecord, typing.get_args(hint)[0]
+        is_record = typing.get_origin(hint) is StreamRecord
+        hint = typing.get_args(hint)[0]
         value = hint if is_record and hint is not Any else None
     return step.then(RecordMapNode(function), step.value if value is None else value_type(value))
 

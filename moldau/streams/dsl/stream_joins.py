@@ -247,7 +247,10 @@ def join_name(name: str, steps: tuple[Step, Step], register: Callable[[str], Non
 
 def _join_bound(options: JoinOptions) -> JoinBound:
     """Validate `within`, `window`, `ttl` and `grace`, and return the time bound that they describe."""
-    within, window, ttl, grace = options.within, options.window, options.ttl, options.grace
+    within = options.within
+    window = options.window
+    ttl = options.ttl
+    grace = options.grace
     if [within is not None, window is not None, not isinstance(ttl, NotGiven)].count(True) != 1:
         raise ValueError(
             "a join of two streams needs exactly one of within=timedelta(...), window=tumbling(...), "
@@ -305,8 +308,12 @@ def join_sides(steps: tuple[Step, Step], options: JoinOptions) -> tuple[JoinSide
 
 def join_streams(left: Step, right: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
     """Add the join of two streams. Its name is registered once the options are known to be valid."""
-    how, prefix, timestamp, revise_bytes = options.how, options.prefix, options.timestamp, options.revise_bytes
-    bound, is_eager = _join_bound(options), options.ttl is not NotGiven.NOT_GIVEN
+    how = options.how
+    prefix = options.prefix
+    timestamp = options.timestamp
+    revise_bytes = options.revise_bytes
+    bound = _join_bound(options)
+    is_eager = options.ttl is not NotGiven.NOT_GIVEN
     check_how(how)
     if timestamp not in _TIME_SIDES:
         raise ValueError(f"timestamp must be 'later', 'left' or 'right', not {timestamp!r}")

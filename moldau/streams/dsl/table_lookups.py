@@ -135,7 +135,8 @@ def table_source(
     """Check the arguments that describe a table's rows and their times, and return its source."""
     if timestamp is not None:
         check_timestamp(timestamp, value)
-    topic, form = checked_name(topic, "a topic"), checked_format(form, value)
+    topic = checked_name(topic, "a topic")
+    form = checked_format(form, value)
     history_ms, history_rows = _history_limits(*history)
     return TableSource(topic, value, format=form, timestamp=timestamp, history_ms=history_ms, history_rows=history_rows)
 
@@ -158,13 +159,16 @@ def join_table(stream: Step, table: TableSource, options: JoinOptions, register:
 
 def join_computed_table(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
     """Add and return a stream-table join. The table is part of the program's state."""
-    how, history, as_of = options.how, options.history, options.as_of
+    how = options.how
+    history = options.history
+    as_of = options.as_of
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:
         history_ms = max((source.history_ms for source in source_tables(table)), default=history_ms)
     if history[1] is None:
         history_rows = max((source.history_rows for source in source_tables(table)), default=history_rows)
-    limits, kinds = (history_ms, history_rows), key_types(table)
+    limits = (history_ms, history_rows)
+    kinds = key_types(table)
     by, (value, combine) = _checked(stream, table.value, options, kinds)
     check_key_types(stream, join_key(options.on, stream.value, kinds)[1], table)
     name = join_name(options.name, (stream, table), register)
@@ -190,7 +194,8 @@ def join_computed_table(stream: Step, table: Step, options: JoinOptions, registe
 
 def add_current_lookup(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
     """Add and return the join of a stream with a table's current rows. `options.right_on` must identify a row."""
-    (left, right), is_left = join_sides((stream, table), options), options.how == "left"
+    left, right = join_sides((stream, table), options)
+    is_left = options.how == "left"
     value, combine = combined_type(stream.value, table.value, options.prefix, right_optional=is_left)
     name = join_name(options.name, (stream, table), register)
     inputs = [
@@ -214,7 +219,8 @@ def _add_lookup(
     """Add and return the operator of a lookup. Its results have the event time of the stream, which is input 0."""
     stream = inputs[0].step
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
-    step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
+    step.has_event_time = stream.has_event_time
+    step.becomes_final = stream.becomes_final
     return _with_memory(step, stream, node.history_ms, register)
 
 

@@ -99,7 +99,8 @@ class Step:
         if isinstance(what, FilterNode | MapNode | StatelessNode | SinkNode):
             step.has_source_keys = self.has_source_keys and keeps_key
             step.take_rows_of(self, keeps_key=keeps_key, many=isinstance(what, MapNode) and what.many)
-        step.has_event_time, step.becomes_final = self.has_event_time, self.becomes_final
+        step.has_event_time = self.has_event_time
+        step.becomes_final = self.becomes_final
         step.previous = self
         self.next.append(step)
         return step
@@ -457,7 +458,8 @@ def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[Operator
     The new step is reachable through `next` only from its first input, so that a traversal visits it once.
     """
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
-    operator.previous, operator.inputs = inputs[0].step, inputs
+    operator.previous = inputs[0].step
+    operator.inputs = inputs
     operator.has_event_time = all(source.step.has_event_time for source in inputs)
     for index, (step, *options) in enumerate(inputs):
         sending = step.then(InputNode(operator, index, *options), step.value)  # type: ignore[arg-type]

@@ -48,7 +48,8 @@ def split_options(given: Mapping[str, object]) -> tuple[dict[str, Aggregate], di
 
     An `Aggregate` is always a column, even if it is named `ttl` or `emit`.
     """
-    aggregates, options = {}, {}
+    aggregates = {}
+    options = {}
     for name, argument in given.items():
         if isinstance(argument, Aggregate):
             aggregates[name] = argument
@@ -97,7 +98,8 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
         node = stored_aggregation(source, what, value)
     else:
         step = source.then(what, value)
-        step.is_updating, step.is_keyed = True, False
+        step.is_updating = True
+        step.is_keyed = False
         step.has_event_time = step.becomes_final = window is not None
         step.is_table = window is None
         return step

@@ -24,7 +24,9 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.editing.manifest import checkpoint_topic
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 
-_PIECE, _LAST_PIECE, _END = b"+", b".", b"!"
+_PIECE = b"+"
+_LAST_PIECE = b"."
+_END = b"!"
 _PIECE_BYTES = 1 << 18
 
 
@@ -48,7 +50,8 @@ class Checkpoints:
 
     def __init__(self, app: str, storage: ProgramStorage) -> None:
         """Find the newest complete checkpoint from which a rebuild of a stream program's state can resume."""
-        self.topic, self._storage = checkpoint_topic(app), storage
+        self.topic = checkpoint_topic(app)
+        self._storage = storage
         self.latest: CheckpointEnd | None = None
         self._latest_id = b""
         pieces = Counter[bytes]()
@@ -56,14 +59,16 @@ class Checkpoints:
             if kind != _END:
                 pieces[checkpoint_id] += 1
             elif (end := msgspec.json.decode(value, type=prepared(CheckpointEnd))).pieces == pieces[checkpoint_id]:
-                self.latest, self._latest_id = end, checkpoint_id
+                self.latest = end
+                self._latest_id = checkpoint_id
 
     def pages(self) -> Iterator[bytes]:
         """Yield the pages of the latest checkpoint.
 
         Raise KafkaError if the checkpoint was deleted meanwhile. The program then retries its start.
         """
-        page, count = [], 0
+        page = []
+        count = 0
         for checkpoint_id, kind, value in self._records():
             if checkpoint_id == self._latest_id and kind != _END:
                 page.append(value)

@@ -52,7 +52,10 @@ class ColumnEdit:
 
     def __init__(self, stage: Stage, what: AggregationNode, old: StoredStage, new: StoredStage) -> None:
         """Compare an aggregation's columns before and after an edit. Each column is kept, renamed, added or removed."""
-        self._stage, self._what, self._old, self._new = stage, what, old, new
+        self._stage = stage
+        self._what = what
+        self._old = old
+        self._new = new
         (self._before, old_rest), (self._now, rest) = _parsed(old.shape), _parsed(new.shape)
         self._is_comparable = old_rest == rest and bool(self._before) and list(self._now) == list(what.aggregates)
         self.kept = {name: name for name in self._before if name in self._now}
@@ -82,7 +85,9 @@ class ColumnEdit:
 
     def refusal(self, graph: ProgramGraph, has_waiting_records: Callable[[], bool]) -> str:
         """Return why the state cannot be kept, or an empty text if it can."""
-        old, new, node = self._old.shape, self._new.shape, self._stage.what
+        old = self._old.shape
+        new = self._new.shape
+        node = self._stage.what
         # SQL names a column after its aggregate, so an edited aggregate looks like a removed and an added one.
         if not self._is_comparable or (self.added and self.removed and self._stage.step.label in graph.plan.sql_stages):
             advice = " (count_distinct, quantile and collect use a different kind of state: aggregate them separately)"
@@ -109,9 +114,12 @@ class ColumnEdit:
         The layout names each cell (stored value) of a row. Cells of renamed columns get the new names. Removed cells
         become None, and added cells are appended.
         """
-        old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
+        old = self._old.layout
+        stored = self._stored_cells()
+        wanted = self._new.layout.cells
         # The cell UPDATED belongs to no column, so its column name is empty. Add the entry "" to keep that cell.
-        names, cells = {**self.kept, "": ""}, list[str | None]()
+        names = {**self.kept, "": ""}
+        cells = list[str | None]()
         for cell in stored:
             column, separator, part = (cell or "").partition("\0")
             renamed = names[column] + separator + part if column in names else None
@@ -132,7 +140,8 @@ class ColumnEdit:
         """
         if self._old.layout.cells or isinstance(self._stage.what, StoredAggregationNode):
             return self._old.layout.cells or tuple(self._before)
-        cells, remainders = [], list[str | None]()
+        cells = []
+        remainders = list[str | None]()
         for name, text in self._before.items():
             is_mean = text.startswith("mean(")
             total = "\0sum" * is_mean
@@ -180,7 +189,8 @@ def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
     column, or combine it with a `kept` column.
     """
     for following in step.next:
-        what, columns = following.what, [added, kept]
+        what = following.what
+        columns = [added, kept]
         if isinstance(what, SelectNode):
             read = {name: {source} for name, source in what.passed.items()}
             read |= {name: set(fields_of(expression)) for name, expression in what.computed.items()}
@@ -207,6 +217,7 @@ def _parsed(shape: str) -> tuple[dict[str, str], str]:
     Return each column's description by name, and the rest of the text.
     """
     columns, _, rest = shape.partition(" by (")
-    pieces, scales = _COLUMN.split(columns), {name: f" as {kind}" for name, kind in _SCALE.findall(rest)}
+    pieces = _COLUMN.split(columns)
+    scales = {name: f" as {kind}" for name, kind in _SCALE.findall(rest)}
     texts = {name: text + scales.get(name, "") for name, text in zip(pieces[1::2], pieces[2::2], strict=True)}
     return texts, pieces[0] + _SCALE.sub("", rest)

@@ -50,10 +50,13 @@ class Decision:
     ) -> None:
         """Decide whether an edited stream program keeps its state, rebuilds it, or must not start."""
         self.comparison = comparison
-        self._storage, self._mode, self._resources = storage, mode, resources
+        self._storage = storage
+        self._mode = mode
+        self._resources = resources
         self.rebuild: Rebuild | None = None
         self.omission = ""
-        app, keeps = comparison.graph.plan.app, mode is OnEdit.KEEP_STATE
+        app = comparison.graph.plan.app
+        keeps = mode is OnEdit.KEEP_STATE
         comparison.check_recreated_inputs()
         if not keeps:
             if comparison.has_lost_offsets():
@@ -74,7 +77,8 @@ class Decision:
 
         Raise `error` if no step may be left out. If the program needs no rebuilt step, `rebuild` becomes None.
         """
-        comparison, lacks_history = self.comparison, isinstance(error, HistoryMissing)
+        comparison = self.comparison
+        lacks_history = isinstance(error, HistoryMissing)
         required = comparison.at_least(Severity.MEANING)
         optional = comparison.at_least(self._severity).keys() - required
         # An optional rebuild may be skipped if the program has already run with the edited code. If it could not be
@@ -165,6 +169,7 @@ def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
 
 def _has_run(comparison: Comparison) -> bool:
     """Return whether all edited steps have already run with their current code. Ignore column edits."""
-    stored, current = comparison.stored.stages, comparison.current.stages
+    stored = comparison.stored.stages
+    current = comparison.current.stages
     names = (step.label for step in comparison.stages if step not in comparison.column_edits)
     return all(name in stored and stored[name].logic == current[name].logic for name in names)

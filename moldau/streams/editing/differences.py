@@ -182,13 +182,16 @@ class Comparison:
         the offsets to commit with the manifest. Without a rebuild, `replayed` is None, and the steps in `cleared` keep
         their old state.
         """
-        stages, cleared = dict(self.current.stages), set(cleared)
+        stages = dict(self.current.stages)
+        cleared = set(cleared)
         stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._fields.dropped.items()}
         for step in self.stages.keys() - cleared:
             if self.stages[step].severity is Severity.FORWARD:
                 stages[step.label] = replace(stages[step.label], is_mixed=True)
         for step in self.graph.stages.keys() - set(() if replayed is None else cleared):
-            old, new, what = self.stored.stages.get(step.label), stages[step.label], aggregation_of(step)
+            old = self.stored.stages.get(step.label)
+            new = stages[step.label]
+            what = aggregation_of(step)
             if old and what and (step in self.column_edits or old.layout.is_edited):
                 # Mark the stage as holding results of two program versions, even with --keep-state. A later rebuild
                 # then fills the added columns.
@@ -301,7 +304,8 @@ class Comparison:
 
         Such records do not cause a rebuild, because a rebuild would repeat all async calls.
         """
-        old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
+        old = self.stored.stages.get(step.label)
+        new = self.current.stages[step.label]
         is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
         return is_edited and self.has_waiting_records(self.graph.stages[step])
 
@@ -312,7 +316,8 @@ class Comparison:
         """
         begun = self.stored.unfinished.outputs if self.stored.unfinished else []
         for topic in sorted(self.graph.plan.created_outputs.keys() & self.stored.outputs.keys() - set(begun)):
-            old, is_table = self.stored.outputs[topic], bool(self.graph.table_sinks(topic))
+            old = self.stored.outputs[topic]
+            is_table = bool(self.graph.table_sinks(topic))
             has_changed = old.logic and old.meaning is None if is_table else old.meaning
             if has_changed and any(self._storage.extent(topic).partitions):
                 before, now = ("appended", "updates") if is_table else ("updated", "appends")
@@ -393,7 +398,8 @@ class Comparison:
     def _of_stage(self, stage: Stage) -> Difference | None:
         """Return how a stage's topics and fingerprints differ from the stored ones."""
         name = stage.step.label
-        old, new = self.stored.stages.get(name), self.current.stages[name]
+        old = self.stored.stages.get(name)
+        new = self.current.stages[name]
         if self.stored.unfinished is not None and name in self.stored.unfinished.stages:
             return _UNFINISHED
         if old is None or (isinstance(stage, JoinPlan) and state_topic(stage) not in old.topics):
@@ -529,7 +535,8 @@ class Comparison:
 
     def _of_output(self, topic: str) -> Difference | None:
         """Return how an output differs from what the earlier version has written."""
-        stored, current = self.stored.outputs.get(topic, StoredOutput()), self.current.outputs[topic]
+        stored = self.stored.outputs.get(topic, StoredOutput())
+        current = self.current.outputs[topic]
         old, new = stored.meaning, current.meaning
         if self.stored.unfinished is not None and topic in self.stored.unfinished.outputs:
             return _UNFINISHED

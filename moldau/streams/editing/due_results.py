@@ -34,7 +34,8 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 
     The time comes from the tasks' frontiers. A frontier is the stream time before which a task has written all results.
     """
-    stored, graph = comparison.stored, comparison.graph
+    stored = comparison.stored
+    graph = comparison.graph
     if topic in comparison.unfilled_streams:
         return UNKNOWN
     if stored.unfinished is not None and topic in stored.unfinished.since:
@@ -78,7 +79,9 @@ def written_times(topics: Collection[str], comparison: Comparison, storage: Prog
     For example, its grace period may now be longer, or its inputs may never have become idle. The returned times keep
     the step from writing such results a second time.
     """
-    graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
+    graph = comparison.graph
+    stored = comparison.stored
+    times = dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
         sinks = graph.stream_sinks(topic)
         for step in graph.before(sinks).intersection(graph.stages) - _around_final_results(comparison):
@@ -133,7 +136,8 @@ def _around_final_results(comparison: Comparison) -> set[Step]:
 
 def _has_other_windows(step: Step, comparison: Comparison) -> bool:
     """Return whether a step's window definition differs from the stored one."""
-    group, old = grouping_of(step), comparison.stored.stages.get(step.label)
+    group = grouping_of(step)
+    old = comparison.stored.stages.get(step.label)
     # A step that is not in the manifest may have been renamed, so compare it with all stored steps. Skip empty shapes,
     # which mean that the definition is unknown.
     shapes = [stage.shape for stage in ([old] if old else comparison.stored.stages.values()) if stage.shape]
@@ -142,7 +146,8 @@ def _has_other_windows(step: Step, comparison: Comparison) -> bool:
 
 def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
     """Return whether a step has session windows that are new or differ from the stored ones."""
-    group, old = grouping_of(step), comparison.stored.stages.get(step.label)
+    group = grouping_of(step)
+    old = comparison.stored.stages.get(step.label)
     if group is None or not isinstance(group.window, Session):
         return False
     return old is None or repr(group.window) not in old.shape
@@ -150,7 +155,8 @@ def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
 
 def _follows_joins_only(name: str, comparison: Comparison) -> bool:
     """Return whether all stateful steps before this join are table joins too. If so, none of them delays records."""
-    graph, joins = comparison.graph, comparison.graph.plan.joins
+    graph = comparison.graph
+    joins = comparison.graph.plan.joins
     return all(step.label in joins for step in graph.before([joins[name].step]).intersection(graph.stages))
 
 

@@ -48,7 +48,8 @@ class ProgramEditor:
         Update the plan so that renamed steps keep their old topics, and SQL tables keep their way of rounding.
         """
         comparison = Comparison(self._prints, storage)
-        self.graph, self.manifest = comparison.graph, comparison.current
+        self.graph = comparison.graph
+        self.manifest = comparison.current
         self.graph.plan.rounding.rejects_by_default = comparison.stored.rejects_rounding
         return comparison
 
@@ -57,7 +58,8 @@ class ProgramEditor:
 
         Raise StateMismatch if the state does not fit the program, and TaskFailed if a record fails in the rebuild.
         """
-        first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
+        first = self.compare(storage)
+        keeps = mode is OnEdit.KEEP_STATE
         self._assumed |= {name for name, stage in first.stored.stages.items() if not stage.shape}
         for topic in first.interrupted_streams:
             logger.warning("output %r: %s. To get all rows, write to a new topic and rebuild", topic, DOWNGRADED)

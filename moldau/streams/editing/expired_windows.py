@@ -44,7 +44,8 @@ def incomplete_until(
     for following in scope.running.intersection(following_steps(step)):
         if isinstance(following.what, ClockFilterNode) and has_expired(following.what, time, now_ms):
             continue
-        group, until = grouping_of(following), time
+        group = grouping_of(following)
+        until = time
         if group is not None and isinstance(group.window, FixedWindow | Sliding):
             until = _last_result(group.window, _last_result(group.window, time) + group.grace_ms)
             is_complete = until + group.grace_ms < closed

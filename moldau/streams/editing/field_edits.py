@@ -46,8 +46,12 @@ class FieldEdits:
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
         """Prepare to find out how edited fields affect a stream program's stored state."""
-        self._comparison, self._fields, self._storage = comparison, fields, storage
-        self._graph, self._stored, self._current = comparison.graph, comparison.stored, comparison.current
+        self._comparison = comparison
+        self._fields = fields
+        self._storage = storage
+        self._graph = comparison.graph
+        self._stored = comparison.stored
+        self._current = comparison.current
         self._ignore_unused_fields()
         self._lacking = {step: self._lacking_fields(stage) for step, stage in self._graph.stages.items()}
         self.dropped: dict[str, list[str]] = {}
@@ -75,9 +79,11 @@ class FieldEdits:
 
     def _ignore_unused_fields(self) -> None:
         """Ignore edits that change only unused fields, by copying the new fingerprints into the stored manifest."""
-        graph, stored = self._graph, self._stored
+        graph = self._graph
+        stored = self._stored
         for step in (step for step in graph.stages if step.label in stored.stages):
-            old, new = stored.stages[step.label], self._current.stages[step.label]
+            old = stored.stages[step.label]
+            new = self._current.stages[step.label]
             rows = zip(old.rows, new.rows, strict=False)
             is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
             has_same_rows = old.columns == new.columns or stores_topic_rows(step, or_versions=True)
@@ -103,7 +109,8 @@ class FieldEdits:
         A field maps to True if the user has agreed that old rows get the field's default value.
         """
         step = stage.step
-        old, new = self._stored.stages.get(step.label), self._current.stages[step.label]
+        old = self._stored.stages.get(step.label)
+        new = self._current.stages[step.label]
         if old is None or not self._comparison.has_read([step]):
             return {}
         if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
@@ -163,7 +170,8 @@ class FieldEdits:
         if not (lost := [path for path in self.dropped[name] if path not in old.dropped_fields]):
             return None
         values = f"the stored values of {', '.join(map(repr, lost))}"
-        reason, loss = f"its state has no field for {values}. {advice(lost[0])}", f"{values} are dropped"
+        reason = f"its state has no field for {values}. {advice(lost[0])}"
+        loss = f"{values} are dropped"
         return Difference(Severity.MEANING, reason, loss).including(other)
 
 

@@ -191,7 +191,8 @@ class FieldUse:
             elif isinstance(selector, ComputedField):
                 yield from selector.fields
             elif selector is not None:
-                attributes, names = _attributes_read(selector), self._names(value)
+                attributes = _attributes_read(selector)
+                names = self._names(value)
                 yield from attributes if attributes <= names and not value.is_dict else names
 
     def _names(self, value: ValueType) -> set[str]:
@@ -218,7 +219,8 @@ def _attributes_read(function: object) -> set[str]:
     """Return the attributes that a function reads from its first argument, and ANY_FIELD for any other use of it."""
     if not isinstance(function, FunctionType) or not function.__code__.co_argcount:
         return {ANY_FIELD}
-    code, attributes = function.__code__, set[str]()
+    code = function.__code__
+    attributes = set[str]()
     argument = code.co_varnames[0]
     for load, following in pairwise(dis.get_instructions(code)):
         # Since Python 3.13, one instruction may load two variables.

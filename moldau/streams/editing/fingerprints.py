@@ -125,13 +125,15 @@ class ProgramFingerprints:
 
 def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = None) -> Manifest:
     """Build a program's manifest, with the fingerprints of all its stages and outputs."""
-    program, names = program or ProgramFingerprints(graph), dict(graph.plan.stored_names)
+    program = program or ProgramFingerprints(graph)
+    names = dict(graph.plan.stored_names)
     prints = _Fingerprints(program, names)
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()}, names=names)
     manifest.sent = sorted(graph.plan.sent)
     manifest.direct_views = graph.plan.view_forms.are_direct
     for step, stage in graph.stages.items():
-        stored, used = manifest.stages[step.label], program.used_by([step], names)
+        stored = manifest.stages[step.label]
+        used = program.used_by([step], names)
         stored.used = used.stage(stage).meaning, used.logic(step)
         stored.rows = [{field.path: field.fingerprint for field in row} for row in program.fields.stored_by(step)]
         if step.label in graph.plan.sql_texts:
@@ -171,13 +173,17 @@ class _Fingerprints:
     """
 
     def __init__(self, program: ProgramFingerprints, names: Mapping[str, str], used: set[str] | None = None) -> None:
-        self._program, self._graph, self._names, self._used = program, program.graph, names, used
+        self._program = program
+        self._graph = program.graph
+        self._names = names
+        self._used = used
         self.logic = cache(self._logic)
         self.meaning = cache(self._meaning)
 
     def stage(self, stage: Stage) -> StoredStage:
         """Return the stored description of a stateful step, with its fingerprints."""
-        step, shape = stage.step, _shape(stage)
+        step = stage.step
+        shape = _shape(stage)
         inputs = self._graph.remembered_inputs(step)
         own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(is_updated, inputs)) else ""
         if isinstance(stage, JoinPlan) and stage.copied:
@@ -209,7 +215,8 @@ class _Fingerprints:
             return self.meaning(inputs[0])
         if not is_updated(step):
             while inputs:
-                step, inputs = inputs[0], self._graph.inputs[inputs[0]]
+                step = inputs[0]
+                inputs = self._graph.inputs[inputs[0]]
             return step.label
         if any(map(is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])

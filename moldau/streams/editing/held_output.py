@@ -17,7 +17,8 @@ from moldau.streams.state.memory_budget import MemoryBudget
 
 def check_held_output(comparison: Comparison, storage: ProgramStorage, rebuild: RebuildScope | None) -> None:
     """Raise ConfigError if an edit discards state with held records for an output that stays and is not rewritten."""
-    stored, current = comparison.stored, comparison.current
+    stored = comparison.stored
+    current = comparison.current
     kept = (stored.outputs.keys() & current.outputs.keys()).difference(rebuild.table_outputs if rebuild else ())
     # An output whose table is discarded has another fingerprint, so most edits need not read a changelog.
     edited = {topic for topic in kept if stored.outputs[topic].meaning not in (None, current.outputs[topic].meaning)}

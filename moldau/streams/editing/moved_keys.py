@@ -19,8 +19,11 @@ def current_records(chunk: Chunk, store: ReplayStore) -> RecordColumns:
 
     Each key's latest partition and timestamp are recorded in `store`.
     """
-    (topic, partition), records = chunk.place, chunk.records
-    prefix, marks, outdated = topic_prefix(MOVED, topic), repeated_kinds(records), []
+    topic, partition = chunk.place
+    records = chunk.records
+    prefix = topic_prefix(MOVED, topic)
+    marks = repeated_kinds(records)
+    outdated = []
     for index, (key, time) in enumerate(zip(records.keys.to_list(), records.timestamps.tolist(), strict=True)):
         if key is None:
             continue

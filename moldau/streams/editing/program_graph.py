@@ -149,7 +149,8 @@ def clock_option(step: Step) -> str:
 
 
 def _reachable(starts: Iterable[Step], neighbours: Callable[[Step], list[Step]]) -> set[Step]:
-    visited, todo = set[Step](), list(starts)
+    visited = set[Step]()
+    todo = list(starts)
     while todo:
         if (step := todo.pop()) not in visited:
             visited.add(step)

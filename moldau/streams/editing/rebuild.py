@@ -53,13 +53,18 @@ class Rebuild:
         self, comparison: Comparison, storage: ProgramStorage, severity: Severity, resources: ReplayResources
     ) -> None:
         """Plan the rebuild of an edited program's state. Raise HistoryMissing if it cannot be rebuilt."""
-        self._comparison, self._storage, self._severity, self._resources = comparison, storage, severity, resources
+        self._comparison = comparison
+        self._storage = storage
+        self._severity = severity
+        self._resources = resources
         self._checkpoints = Checkpoints(comparison.graph.plan.app, storage)
         self._is_beside = storage.is_running()
         self._is_settled = not self._is_beside and is_settled(comparison)
-        self._missing_fields, self._drops = MissingFields(), RecentDrops()
+        self._missing_fields = MissingFields()
+        self._drops = RecentDrops()
         self._incomplete: dict[Step, int] = {}  # each step's results are incomplete up to this time
-        saved, changed = self._checkpoints.latest, comparison.changed(self._severity)
+        saved = self._checkpoints.latest
+        changed = comparison.changed(self._severity)
         settled = self._is_settled and (saved is None or saved.is_settled)
         try:
             self._plan(RebuildScope(comparison.graph, *changed, is_settled=settled))
@@ -124,7 +129,9 @@ class Rebuild:
 
         If this raises HistoryMissing, ProgramIsRunning or TaskFailed, the old state is unchanged.
         """
-        storage, scope, manifest = self._storage, self.scope, self._comparison.saved
+        storage = self._storage
+        scope = self.scope
+        manifest = self._comparison.saved
         routed = storage.existing(storage.routed_topics()) if ANY_TOPIC in scope.table_outputs else set()
         storage.require_rights(scope.outputs | routed, scope.topics)
         names = [step.label for step in scope.graph.stages if step in scope.replaced]
@@ -170,16 +177,21 @@ class Rebuild:
 
         Raise HistoryMissing if the state or an unwritten result depends on expired records.
         """
-        comparison, storage, scope, graph = self._comparison, self._storage, self.scope, self.scope.graph
+        comparison = self._comparison
+        storage = self._storage
+        scope = self.scope
+        graph = self.scope.graph
         history = find_history(comparison, scope, storage, position)
         since = self._since() if history.expired else {}
         due = {sink: since.get(topic) for topic in self._continued_streams() for sink in graph.stream_sinks(topic)}
         for (source, place), reason in history.expired.items():
-            ranges, times = {place: history.streams[place]}, comparison.progress[place].times
+            ranges = {place: history.streams[place]}
+            times = comparison.progress[place].times
             start = max(0, first_time(source, ranges, times, scope, storage, self._resources))
             merged = graph.before(graph.after([source]) & scope.running)
             streams = {topic_read_by(step) for step in merged if not (graph.inputs[step] or step.is_table)}
-            closed, now_ms = reached_time(comparison, streams), self._resources.clock().now_ms
+            closed = reached_time(comparison, streams)
+            now_ms = self._resources.clock().now_ms
             for step, until in incomplete_until(source, start, closed, now_ms, scope):
                 if until >= (FUTURE if (first_due := due.get(step)) is None else first_due):
                     raise HistoryMissing(reason)
@@ -196,7 +208,9 @@ class Rebuild:
         A step may have processed all its input, and still hold back some results. With `with_waiting`, the time is
         early enough to include these results.
         """
-        comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
+        comparison = self._comparison
+        topics = self.scope.stream_outputs
+        settled = self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}
         for topic in topics.difference(self._continued_streams()):
             for sink in self._incomplete.keys() & self.scope.graph.sinks[topic]:
@@ -205,7 +219,9 @@ class Rebuild:
 
     def _digest(self, logic: str) -> str:
         """Return a hash that identifies this rebuild. A replay can resume only if the hash is unchanged."""
-        storage, scope, current = self._storage, self.scope, self._comparison.current
+        storage = self._storage
+        scope = self.scope
+        current = self._comparison.current
         steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
         topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)
         filled = sorted(filled_outputs(self._comparison, scope))
@@ -254,7 +270,8 @@ class Rebuild:
         self._save_due_s = time.monotonic() + self._resources.checkpoint_s
         replay = Replay(self.scope, self._storage, self._resources, since, self._store, self._save_if_due)
         with closing(replay):
-            replay.engine.missing_fields, replay.engine.recent_drops = self._missing_fields, self._drops
+            replay.engine.missing_fields = self._missing_fields
+            replay.engine.recent_drops = self._drops
             replay.run(history, self._comparison.progress)
             yield replay
 
@@ -270,7 +287,9 @@ class Rebuild:
 
     def _switch(self) -> None:
         """Replay the remaining records, then store the new state and correct the outputs."""
-        comparison, storage, since = self._comparison, self._storage, self._since()
+        comparison = self._comparison
+        storage = self._storage
+        since = self._since()
         with self._replayed(since) as replay:
             written = written_times(self._continued_streams(), comparison, storage)
             progress = replay.finish(comparison.progress, written, self._since(with_waiting=True))

@@ -59,13 +59,17 @@ def find_history(
     Raise HistoryMissing if needed records are gone. Expired records of streams are only listed in `History.expired`,
     and the caller decides whether it needs them.
     """
-    graph, history, needed = scope.graph, History(), scope.needing_history()
+    graph = scope.graph
+    history = History()
+    needed = scope.needing_history()
     _reject_clocks(scope)
     joins = (step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
     lookups = graph.before(step for step in joins if not isinstance(step.what, CurrentLookupNode))
     for step in sorted(filter(topic_read_by, scope.running), key=lambda reader: reader.number):
-        topic, is_table = topic_read_by(step), reads_table(step)
-        extent, known = storage.extent(topic), comparison.input(topic)
+        topic = topic_read_by(step)
+        is_table = reads_table(step)
+        extent = storage.extent(topic)
+        known = comparison.input(topic)
         is_needed = step in needed or (step in scope.replaced and graph.plan.joins[step.label].copied)
         if is_needed and (known.was_recreated or known.id != extent.id):
             raise HistoryMissing(f"topic {topic} was deleted and created again")

@@ -91,8 +91,12 @@ class Replay:
         on_settled: Callable[[], None],
     ) -> None:
         """Prepare to replay input records to rebuild a program's state, continuing from the state in `store`."""
-        self._scope, self._storage, self._resources = scope, storage, resources
-        self._store, self._position, self._on_settled = store, store.position, on_settled
+        self._scope = scope
+        self._storage = storage
+        self._resources = resources
+        self._store = store
+        self._position = store.position
+        self._on_settled = on_settled
         self._partitions = storage.partition_counts(scope.topics)
         self._writers = {topic: _writing_steps(scope, topic) for topic in since}
         self.engine = self._new_engine(_first_times(self._writers, since))
@@ -100,7 +104,8 @@ class Replay:
         self.engine.stored_frontiers = self._position.frontiers
         self.results = ReplayResults(scope, store)
         self.results.forget_passed(since)
-        plan, stages = scope.graph.plan, scope.graph.stages
+        plan = scope.graph.plan
+        stages = scope.graph.stages
         topics = {topic for step in scope.running.intersection(stages) for topic in topics_of(stages[step])}
         self._queues = self._position.queues = self._position.queues or {
             (topic, at): [] for topic in plan.inputs if topic in topics for at in range(self._partitions[topic])
@@ -121,7 +126,8 @@ class Replay:
         `stored` has the committed offsets. Raise TaskFailed if a record fails, and HistoryMissing if the right result
         cannot be computed.
         """
-        engine, self._history = self.engine, history
+        engine = self.engine
+        self._history = history
         self._position.rounds += 1
         seeds = [stage for step, stage in self._scope.graph.stages.items() if step in self._scope.seeds]
         logs = [(seed, whole_topic(self._storage, seed.changelog)) for seed in seeds if not isinstance(seed, JoinPlan)]
@@ -151,7 +157,8 @@ class Replay:
 
         `since` has a start time for each output. Earlier results are discarded instead of being written to that output.
         """
-        engine, sources = self.engine, self._history.tables | self._history.streams
+        engine = self.engine
+        sources = self._history.tables | self._history.streams
         # Save no more checkpoints. They would be wrong if the old version of the program ran again.
         self._on_settled = lambda: None
         self._catch_up(written, _first_times(self._writers, since))
@@ -275,7 +282,8 @@ class Replay:
 
         Records that wait for a table stay queued. `on_settled` is called at the end.
         """
-        engine, has_fed = self.engine, True
+        engine = self.engine
+        has_fed = True
         while has_fed or engine.has_more_work:
             self._report_positions()
             engine.commit(engine.clock.now_ms)
@@ -288,7 +296,8 @@ class Replay:
             has_fed = False
             for place, records in self._queues.items():
                 if records and engine.ready(*place) and self._has_tables(place):
-                    self._queues[place], has_fed = [], True
+                    self._queues[place] = []
+                    has_fed = True
                     keys, values, times, headers = map(list, zip(*records, strict=True))
                     offsets = range(self._positions[place], self._positions[place] + len(records))
                     self._feed(place, from_lists(keys, values, times, offsets, headers), offsets.stop)
@@ -313,7 +322,8 @@ class Replay:
         The result can be False only for the input of a stateful operator. For any other join, either the tables were
         loaded first, or the join does not run in this replay.
         """
-        tables, history = self.engine.join_tables, self._history
+        tables = self.engine.join_tables
+        history = self._history
         ranges = history.global_tables | history.streams | history.tables
         ends = {table: ranges.get(table, range(0)).stop for table in tables.awaited(*place)}
         return tables.have_rows(*place, ends) or place[0] not in self._operator_topics

@@ -52,7 +52,8 @@ class _ReplayedTime(StreamTime):
         `frontier` is the progress that was stored with that commit. `quiet_ms` is how long the partition had been
         without records by then.
         """
-        idle_ms, self._earlier_quiet_ms = self._source.idle_ms, quiet_ms
+        idle_ms = self._source.idle_ms
+        self._earlier_quiet_ms = quiet_ms
         has_idled = idle_ms is not None and quiet_ms >= idle_ms and self.shown != UNKNOWN
         self.final = TimeProgress(self.shown, self.shown + quiet_ms * has_idled, frontier.idle, frontier.ended)
 
@@ -69,7 +70,8 @@ class ReplayEngine(StreamEngine):
 
     def restrict(self, running: set[Step], since: Mapping[Step, int]) -> None:
         """Run only the steps in `running`. A step in `since` gets only records from that stream time on."""
-        self._running, self._since = running, since
+        self._running = running
+        self._since = since
         self.newest: dict[Step, int] = {}  # the highest stream time that each step in `since` has received
         self.admitted = self._admitted
 
@@ -101,7 +103,8 @@ class ReplayEngine(StreamEngine):
             time = reader.times[place[1]]
             assert isinstance(time, _ReplayedTime)
             # Estimate the progress in case none is stored, as for a new input or after an upgrade.
-            idle_ms, is_empty = reader.flow.policy.source.idle_ms, time.shown == UNKNOWN
+            idle_ms = reader.flow.policy.source.idle_ms
+            is_empty = time.shown == UNKNOWN
             is_idle = (is_empty and is_at_end) or (idle_ms is not None and quiet_ms >= idle_ms)
             assumed = Frontier(UNKNOWN, is_idle, is_at_end or bool(stored.times))
             time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))

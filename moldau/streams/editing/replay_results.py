@@ -35,8 +35,14 @@ from moldau.streams.engine.sink_writer import RETRACTION
 from moldau.streams.execution.error_handling import Headers
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
-_OWN, _FOREIGN = b"o", b"f"
-_TABLE, _OUTPUT, _RESULT, _COUNT, _INDEX, _PLACED = b"t", b"o", b"r", b"n", b"i", b"p"
+_OWN = b"o"
+_FOREIGN = b"f"
+_TABLE = b"t"
+_OUTPUT = b"o"
+_RESULT = b"r"
+_COUNT = b"n"
+_INDEX = b"i"
+_PLACED = b"p"
 _LAST = b"l"
 ((_EARLY, _),) = unpack_headers(EARLY)
 
@@ -49,8 +55,10 @@ class ReplayResults:
 
     def __init__(self, scope: RebuildScope, store: ReplayStore) -> None:
         """Prepare to collect the changelog records and output records of a state rebuild."""
-        graph, plan = scope.graph, scope.graph.plan
-        self._store, self._position = store, store.position
+        graph = scope.graph
+        plan = scope.graph.plan
+        self._store = store
+        self._position = store.position
         self._changelogs = {state_topic(graph.stages[step]) for step in scope.running.intersection(graph.stages)}
         self._changelogs |= scope.sent
         self._declared = {*plan.internal_topics, *plan.dead_letters, *plan.outputs}
@@ -86,12 +94,14 @@ class ReplayResults:
 
         Dead letters and early results are discarded, as are the records of steps that are not being rebuilt.
         """
-        store, output = self._store, self._output(topic)
+        store = self._store
+        output = self._output(topic)
         if topic in self._changelogs:
             store.put_or_delete(topic_prefix(STATE, topic) + time_key(partition) + (key or b""), value)
         elif output in self._scope.table_outputs and key is not None:
             self._position.outputs.add(topic)
-            stored_key, records = topic_prefix(_TABLE, topic) + key, []
+            stored_key = topic_prefix(_TABLE, topic) + key
+            records = []
             known = store.get(stored_key) if output in self._exploded else None
             if known and decode(known)[0] == self._position.commits:
                 records = decode(known)[1]
@@ -185,7 +195,8 @@ class ReplayResults:
 
         Retracted results are not kept, because they depend on the order in which the records were replayed.
         """
-        store, index = self._store, topic_prefix(_INDEX, topic) + sha256(encode((key, value, time))).digest()
+        store = self._store
+        index = topic_prefix(_INDEX, topic) + sha256(encode((key, value, time))).digest()
         if RETRACTION not in dict(headers or ()):
             self._position.results += 1
             number = time_key(self._position.results)
@@ -198,15 +209,18 @@ class ReplayResults:
 
     def _note_rows(self, topic: str, chunk: Chunk, partitions: int, writer: bytes) -> None:
         """Record each key's latest values and writer, from a chunk of a table's output topic."""
-        store, is_exploded = self._store, self._output(topic) in self._exploded
-        keys, placed = chunk.records.keys, topic_prefix(_PLACED, topic) + time_key(chunk.place[1])
+        store = self._store
+        is_exploded = self._output(topic) in self._exploded
+        keys = chunk.records.keys
+        placed = topic_prefix(_PLACED, topic) + time_key(chunk.place[1])
         homes = partitions_of(keys.fill_null(b""), partitions).tolist() if len(keys) else []
         for key, value, home in zip(keys.to_list(), chunk.records.values, homes, strict=True):
             if key is not None:
                 store.put_or_delete(placed + key, None if value is None else writer)
             if key is None or home != chunk.place[1]:
                 continue
-            stored_key, values = topic_prefix(_OUTPUT, topic) + key, [value]
+            stored_key = topic_prefix(_OUTPUT, topic) + key
+            values = [value]
             known = store.get(stored_key) if is_exploded else None
             if known and (new := store.get(topic_prefix(_TABLE, topic) + key)):
                 values = [*decode(known), value][-len(decode(new)[1]) :]

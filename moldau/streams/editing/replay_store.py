@@ -26,7 +26,9 @@ from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 from moldau.streams.state.memory_budget import MemoryBudget
 
-STATE, SEEDED, MOVED = b"s", b"d", b"m"
+STATE = b"s"
+SEEDED = b"d"
+MOVED = b"m"
 
 _PAGE_BYTES = 1 << 20
 
@@ -85,7 +87,8 @@ class ReplayStore(KeyedStore):
         """
         start = prefix
         while True:
-            page, size = [], 0
+            page = []
+            size = 0
             for key, value in self.range(start, prefix_end(prefix)):
                 page.append((key[len(prefix) :], value))
                 if (size := size + len(key) + len(value)) >= _PAGE_BYTES:

@@ -105,7 +105,8 @@ class RebuildScope:
 
     def _extend(self) -> bool:
         """Add the steps and outputs that the current scope makes necessary. Return whether the scope grew."""
-        graph, known = self.graph, (len(self.replaced), len(self._versioned))
+        graph = self.graph
+        known = (len(self.replaced), len(self._versioned))
         later = graph.after([*self.replaced, *self._changed_sinks])
         self.replaced |= later.intersection(graph.stages)
         self.table_outputs |= {topic for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}

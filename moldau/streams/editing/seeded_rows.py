@@ -34,7 +34,8 @@ def changed_rows(table: Step, partition: int, rows: Iterable[ColumnBatch], store
 
     `rows` then replace the saved rows, so that the next call yields only newer changes.
     """
-    prefix, serde = topic_prefix(SEEDED, table.label) + time_key(partition), ValueSerde(table.value)
+    prefix = topic_prefix(SEEDED, table.label) + time_key(partition)
+    serde = ValueSerde(table.value)
     this_round = time_key(store.position.rounds)
 
     def batch_of(changes: list[tuple[bytes, bytes, ChangeKind]]) -> ColumnBatch:

@@ -31,7 +31,9 @@ class Switch:
     """Writes the results of a rebuild. Its caller holds `ProgramStorage.exclusive`."""
 
     def __init__(self, comparison: Comparison, storage: ProgramStorage, scope: RebuildScope) -> None:
-        self._comparison, self._storage, self._scope = comparison, storage, scope
+        self._comparison = comparison
+        self._storage = storage
+        self._scope = scope
 
     def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
         """Store the new state, correct the outputs, and commit the offsets in `progress`.
@@ -39,7 +41,9 @@ class Switch:
         `since` has a stream time for each stream output. Only results from that time on are written to the output.
         `since` must be the same mapping that the last `Replay` was given.
         """
-        comparison, storage, scope = self._comparison, self._storage, self._scope
+        comparison = self._comparison
+        storage = self._storage
+        scope = self._scope
         logger.info("rebuild: comparing the outputs")
         results.compare(storage)
         logger.info("rebuild: storing the new state")

@@ -72,7 +72,8 @@ class CombinedTasks(OperatorServices):
 
     def _apply(self, inputs: Sequence[InputRows], progress: InputProgress, now_ms: int) -> int:
         """Run the operator on rows, and return their number."""
-        partitions, convert = self.routed.partitions, self._combination.input_key
+        partitions = self.routed.partitions
+        convert = self._combination.input_key
         partitions.clear()
         for sender, frame, owners in inputs:
             numbers = repeat(owners) if isinstance(owners, int) else owners.tolist()

@@ -28,7 +28,8 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     A key or value may be copied undecoded from another tenant's topic. A header that names this topic is then added, so
     that readers can find the schema. Readers ignore the header if a step has changed the bytes.
     """
-    origins, topic = policy.origins, policy.source.topic
+    origins = policy.origins
+    topic = policy.source.topic
     if origins is None:
         return records.headers
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS

@@ -265,7 +265,8 @@ class StreamEngine(EngineContext):
         if self.clock.spans is not None and topic in self._sources:
             self.clock.spans.received(topic, partitions, records)
         if faust := self.plan.faust_changelogs.get(topic):
-            keys, values = list(map(faust.key, records.keys)), list(map(faust.value, records.values))
+            keys = list(map(faust.key, records.keys))
+            values = list(map(faust.value, records.values))
             records = from_lists(keys, values, records.timestamps.tolist(), records.offsets.tolist())
         self.join_tables.prepare_lookups(topic)
         self._stages[topic].is_due = self._has_input = True
@@ -303,13 +304,15 @@ class StreamEngine(EngineContext):
 
     def commit(self, now_ms: int) -> None:
         """Run the stages that have work, and write the outputs and state changes of everything that was fed."""
-        runs_all, clock = self._begin_round(now_ms), self.clock
+        runs_all = self._begin_round(now_ms)
+        clock = self.clock
         is_live = clock.follows is ClockMode.NONE and not clock.once and self._has_input
         clock.checks_timers = not is_live or abs(now_ms - self._timers_ms) >= _TIMER_INTERVAL_MS
         if clock.checks_timers:
             self._timers_ms = now_ms
         clock.budget.begin(is_tight=self.memory.is_tight)
-        self._ran, self._backlogged = [], set()
+        self._ran = []
+        self._backlogged = set()
         for topic, stage in self._stages.items():
             if stage.is_due or runs_all or (stage.has_timers and clock.checks_timers):
                 self._run(topic, stage, now_ms)

@@ -27,7 +27,8 @@ class Frontier(NamedTuple):
 
     def advanced(self, root: Step, progress: TimeProgress, newest: int) -> Frontier:
         """Return the progress of the step `root` after a commit. `newest` is the highest stream time of its results."""
-        time, group = progress.closing, grouping_of(root)
+        time = progress.closing
+        group = grouping_of(root)
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
             # Go back to the start of the first open window, because a rebuild may split it into smaller windows.
             time = group.window.start(time)

@@ -74,7 +74,8 @@ class Handover:
         if not isinstance(targets, int) and wanted & local:
             is_local = np.isin(targets, list(local))
             self.receivers[topic].add(take_rows(frame, is_local.nonzero()[0]), targets[is_local], *details)
-            frame, targets = take_rows(frame, (~is_local).nonzero()[0]), targets[~is_local]
+            frame = take_rows(frame, (~is_local).nonzero()[0])
+            targets = targets[~is_local]
         return split_rows(frame, targets)
 
     def _has_large_row(self, frame: pl.DataFrame) -> bool:

@@ -157,14 +157,16 @@ class JoinTable:
 
     def prune(self) -> None:
         """Drop the row versions that no join needs any more. Also delete them from the repartitioned topic, if any."""
-        watermark, self._watermark = self._watermark, None
+        watermark = self._watermark
+        self._watermark = None
         for key, time, _ in self._prune(UNKNOWN if watermark is None else watermark):
             if self._is_copy:
                 self._context.write(self._place[0], copy_format.version_key(key, time), None, None, self._place[1])
 
     def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
         """Remove and return old row versions. Warn once if the row limit removes versions that are still needed."""
-        most, self._added = self._added + PRUNED_AT_ONCE, 0
+        most = self._added + PRUNED_AT_ONCE
+        self._added = 0
         pruned = self.rows.prune(watermark - self._history_ms, self._history_rows, most)
         if pruned:
             self._warning.check(pruned[-1][2], watermark)

@@ -41,7 +41,8 @@ class StreamTableJoin:
         self._is_nested = plan.what.table.value.is_nested
         self._decoded: dict[bytes, Any] = {}
         self._decoded_bytes = 0
-        self._formats, self._samples = formats, sampling(997)
+        self._formats = formats
+        self._samples = sampling(997)
 
     def matched(self, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> list[ColumnBatch]:
         """Return the records joined with the table's values. A null key matches nothing."""
@@ -75,11 +76,14 @@ class StreamTableJoin:
     ) -> ColumnBatch:
         """Look up each key as of its record's time, and combine the values. Report the dropped records."""
         what = self._what
-        rows, places = [], []
+        rows = []
+        places = []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
-        keys, origins = key_column.to_list(), batch.frame[ORIGIN].to_list()
+        keys = key_column.to_list()
+        origins = batch.frame[ORIGIN].to_list()
         matches = self._look_up(keys, batch.frame[TIME].to_list(), owners_of(batch.frame, owners))
-        values, retractions = batch.selected(), self._marker.retractions(batch.frame)
+        values = batch.selected()
+        retractions = self._marker.retractions(batch.frame)
         for place, (data, value) in enumerate(zip(matches, values, strict=True)):
             if data is None and not what.keeps_unmatched and not retractions[place]:
                 left_out[NULL_KEY if keys[place] is None else UNMATCHED].append(origins[place])
@@ -108,7 +112,8 @@ class StreamTableJoin:
         (value,) = self._format.decode([data])
         if not self._is_nested:  # nested values are not cached, because a user's function may mutate them
             if self._decoded_bytes > _DECODED_BYTES:
-                self._decoded, self._decoded_bytes = {}, 0
+                self._decoded = {}
+                self._decoded_bytes = 0
             self._decoded[data] = value
             self._decoded_bytes += len(data)
         return value

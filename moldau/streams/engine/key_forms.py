@@ -20,7 +20,11 @@ logger = logging.getLogger("moldau.streams")
 
 SAMPLE_KEYS = 16  # the number of keys to sample from each batch
 
-_TEXT, _OBJECT, _ARRAY, _QUOTED, _BINARY = "text", "a JSON object", "a JSON array", "a JSON string", "binary"
+_TEXT = "text"
+_OBJECT = "a JSON object"
+_ARRAY = "a JSON array"
+_QUOTED = "a JSON string"
+_BINARY = "binary"
 _JSON_FORMS = {b"{}": _OBJECT, b"[]": _ARRAY, b'""': _QUOTED}
 _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
@@ -61,7 +65,8 @@ class KeyForms:
             self._compare_spellings()
         else:
             self.is_decided = True
-            (left_form, left_key), (right_form, right_key) = left.popitem(), right.popitem()
+            left_form, left_key = left.popitem()
+            right_form, right_key = right.popitem()
             logger.warning(
                 "%s: the keys can never match, because the left side's key %r is %s and the table's key %r is %s: %s",
                 self._join,

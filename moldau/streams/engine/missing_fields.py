@@ -113,7 +113,8 @@ def _searches_for(step: Step) -> list[_FieldSearch]:
 
 
 def _is_similar(name: str, other: str) -> bool:
-    name, other = name.casefold(), other.casefold()
+    name = name.casefold()
+    other = other.casefold()
     if abs(len(name) - len(other)) > 1:
         return False
     return sorted(name) == sorted(other) or SequenceMatcher(None, name, other).ratio() >= _SIMILARITY_MIN

@@ -87,7 +87,8 @@ class OperatorServices:
             return
         if self.clock.causes is not None:
             frame = traced_results(self.clock.causes, self.plan.step, frame, self.clock.now_ms)
-        value, count = self.plan.step.value, frame.height
+        value = self.plan.step.value
+        count = frame.height
         owners = self._owners(frame)
         names = frame.columns
         places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if OFFSET in names else None
@@ -144,7 +145,8 @@ class OperatorServices:
 
     def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
         """Record that the operator is waiting for async calls. `is_full` pauses the task's input."""
-        self.has_backlog, self.cancel_calls = self.has_backlog or is_full, cancel
+        self.has_backlog = self.has_backlog or is_full
+        self.cancel_calls = cancel
 
     def is_tolerant(self, input: int) -> bool:
         return self._policies[input].source.tolerant

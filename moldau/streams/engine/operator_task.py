@@ -138,7 +138,8 @@ class OperatorTask(OperatorServices):
 
     def advance(self, inputs: InputProgress, now_ms: int) -> TimeProgress:
         """Run the operator for one commit, and write its changelog. Return the progress of its results."""
-        self.has_backlog, self.cancel_calls = False, None
+        self.has_backlog = False
+        self.cancel_calls = None
         self.output_offsets = self.input_offsets.combined()
         self._relay.advance()
         progress = self.operator.advance(inputs, now_ms)
@@ -163,7 +164,8 @@ class OperatorTask(OperatorServices):
         """Write the state's schema and the senders' times if they have changed. An unused task writes nothing."""
         times = self.times
         senders = sorted((*sender, time.shown) for sender, time in times.senders.items())
-        shape, relayed = self._shape + self.plan.what.state_format, self._relay.positions or msgspec.UNSET
+        shape = self._shape + self.plan.what.state_format
+        relayed = self._relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
             OperatorCheckpoint(shape, times.watermark, times.partitions, senders, self._labels, relayed)
         )

@@ -111,7 +111,9 @@ def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
 
     The column SAME_VALUE flags such updates. If `receiver` must treat them as ordinary updates, that column is removed.
     """
-    frame, read, read_later = batch.frame, metadata_read(receiver), metadata_read_after(receiver)
+    frame = batch.frame
+    read = metadata_read(receiver)
+    read_later = metadata_read_after(receiver)
     if not read and not read_later:
         return batch.having(frame.filter(~pl.col(SAME_VALUE)).drop(SAME_VALUE))
     if read == {EVERYTHING}:  # keep SAME_VALUE if possible, so that `mapped_records` can drop unchanged results

@@ -191,7 +191,8 @@ class JoinRepartitioner:
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords, owners: Owners) -> None:
         """Write each record to the repartition topic under its join key, and report the dropped records."""
-        form, without_key = ValueSerde(batch.value), []
+        form = ValueSerde(batch.value)
+        without_key = []
         for keyed in rejections.attempt(batch, self._keyed):
             frame = keyed.frame
             places = frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows()

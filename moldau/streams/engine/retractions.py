@@ -104,7 +104,8 @@ class SentResults:
     def __init__(self, plan: SentPlan) -> None:
         self.plan = plan
         self.stores: dict[int, SentStore] = {}  # by partition
-        self._value, what = plan.path[-2].value, plan.path[-1].what
+        self._value = plan.path[-2].value
+        what = plan.path[-1].what
         self._serde = ValueSerde(self._value)
         self._is_input = isinstance(what, InputNode)
         self._fields: list[str] = []
@@ -172,7 +173,8 @@ class SentResults:
 
         `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
         """
-        held, self.held = self.held, []
+        held = self.held
+        self.held = []
         changes = select_columns(changes, internal_columns(changes))
         frame = pl.concat([piece for piece, _, _ in held] or [changes.clear()], how="diagonal_relaxed")
         values = [value for _, piece, _ in held for value in piece]
@@ -208,10 +210,12 @@ class SentResults:
           index counts the rows of `frame` first, and then the rows of `changes`.
         - The stored records to retract.
         """
-        kinds, origins = cells(changes, CHANGE, 1), frame[ORIGIN].to_list()
+        kinds = cells(changes, CHANGE, 1)
+        origins = frame[ORIGIN].to_list()
         if SAME_VALUE in changes:
             # Skip an update that changed only metadata and was dropped before the receiving step.
-            arrived, rows = set(origins), enumerate(zip(ids, kinds, changes[SAME_VALUE], strict=True))
+            arrived = set(origins)
+            rows = enumerate(zip(ids, kinds, changes[SAME_VALUE], strict=True))
             ids = [b"" if is_same and arrived.isdisjoint((at, at - kind)) else row for at, (row, kind, is_same) in rows]
         results: list[list[Record] | None] = [[] if kind > 0 else None for kind in kinds]
         recomputed = defaultdict(list)  # the indexes of the records that the steps have computed from each old row
@@ -224,7 +228,8 @@ class SentResults:
         removed = self._replace(ids, encoded, changes[STREAM_TIME].to_list(), owners)
         olds = list(map(decode, removed.values()))
         old_origins = np.repeat(np.fromiter(removed, np.int64), list(map(len, olds)))
-        indexes, is_kept = old_origins + len(records), np.ones(len(records), np.bool_)
+        indexes = old_origins + len(records)
+        is_kept = np.ones(len(records), np.bool_)
         for origin in recomputed.keys() & removed.keys():
             is_kept[recomputed[origin]] = False
         for at, origin in enumerate(old_origins.tolist()) if recomputed else ():

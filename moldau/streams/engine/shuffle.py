@@ -182,7 +182,8 @@ class ShuffleWriter:
     def _flush(self, progress: Mapping[int, TimeProgress]) -> None:
         """Send the buffered rows. `progress` is needed only to drop the rows that cannot be among the top N."""
         frame, senders = concat_owned(self._new)
-        self._new, self._new_bytes = [], 0
+        self._new = []
+        self._new_bytes = 0
         if not self._names_senders:
             self._send(frame, senders)
             return

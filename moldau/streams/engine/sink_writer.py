@@ -59,7 +59,8 @@ class SinkWriter:
 
     def flush_tombstones(self, rejections: DroppedRecords) -> None:
         """Write all input tombstones that are still queued."""
-        held, self._tombstones = self._tombstones, {}
+        held = self._tombstones
+        self._tombstones = {}
         for sink, origins in held.items():
             for origin in origins:
                 self._send_tombstone(sink, sink.topic, origin, rejections)
@@ -71,14 +72,17 @@ class SinkWriter:
 
         A retracted value is left empty, because only its key is written.
         """
-        frame, output = batch.frame, what.output
+        frame = batch.frame
+        output = what.output
         if isinstance(output, SinkNode):
-            prefixes, encoders = [b""] * len(batch), [self._formats.encoder(output)] * len(batch)
+            prefixes = [b""] * len(batch)
+            encoders = [self._formats.encoder(output)] * len(batch)
         else:
             prefixes = [topic.encode() + TOPIC_END for topic in frame[TARGET]]
             encoders = self._route_encoders(what, batch)
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [ChangeKind.INSERT] * len(batch)
-        values, places = [], []
+        values = []
+        places = []
         for place, value in enumerate(batch.selected()):
             try:
                 values.append(prefixes[place] + (encoders[place](value) if changes[place] > 0 else b""))
@@ -114,14 +118,18 @@ class SinkWriter:
         write = self._writer(output, self._write) if divert is None else partial(self._divert, output, divert)
         topics: Iterable[str]
         if isinstance(output, SinkNode):
-            topics, encode = repeat(output.topic), self._formats.encoder(output)
+            topics = repeat(output.topic)
+            encode = self._formats.encoder(output)
             tombstones = self._tombstones.get(output)
         else:
-            topics, encode = frame[TARGET].to_list(), self._formats.new_encoder("", output.format, batch.value)
+            topics = frame[TARGET].to_list()
+            encode = self._formats.new_encoder("", output.format, batch.value)
             tombstones = None
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
-        keys, times, written = frame[KEY].to_list(), frame[TIME].to_list(), 0
+        keys = frame[KEY].to_list()
+        times = frame[TIME].to_list()
+        written = 0
         is_plain = write is self._write and not tombstones and {HEADERS, CHANGE}.isdisjoint(frame.columns)
         if is_plain and values is not None and isinstance(output, SinkNode) and self.write_many is not None:
             written = self.write_many(output.topic, keys, values, times, partition)

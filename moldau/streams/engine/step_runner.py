@@ -140,7 +140,8 @@ class StepRunner:
         The steps in `self.sent` get their input only at the end: the new records together with the retractions.
         """
         receivers = list(self.sent.values())
-        ids, signs = receivers[0].ids(batch), cells(batch.frame, CHANGE, 1)
+        ids = receivers[0].ids(batch)
+        signs = cells(batch.frame, CHANGE, 1)
         self._stored_origins = set.intersection(*(sent.known(ids, signs, self.owners) for sent in receivers))
         self._run(root, batch, rejections)
         rejections.replaced = set()
@@ -200,7 +201,8 @@ class StepRunner:
     def _deliver(self, step: Step, receiver: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass the output of `step` to a sink, a route or a stateful step."""
         if isinstance(what := receiver.what, RouteNode) and what.format in REGISTRY_FORMATS:
-            batch, sinks = for_topics(batch, step), {sink.topic: sink for sink in _sinks_of(receiver)}
+            batch = for_topics(batch, step)
+            sinks = {sink.topic: sink for sink in _sinks_of(receiver)}
             for topic in batch.frame[TARGET].unique(maintain_order=True):  # each topic has its own schema
                 routed = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
                 self._write(step, sinks[topic], routed, rejections)
@@ -292,7 +294,8 @@ class StepRunner:
                     if problems[topic]:
                         rejections.fail(origin, ValueError(problems[topic]))
                 is_valid = pl.Series([not problems[topic] for topic in topics])
-                piece, topics = piece.having(piece.frame.filter(is_valid)), topics.filter(is_valid)
+                piece = piece.having(piece.frame.filter(is_valid))
+                topics = topics.filter(is_valid)
             yield piece.having(piece.frame.with_columns(topics.alias(TARGET)))
 
     def _route_problem(self, topic: str | None, declared: Collection[str]) -> str:

@@ -98,7 +98,8 @@ class TopicFormats:
 
     def schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
         """Return the ids of the schemas that are needed to read these records."""
-        of_keys, of_values = topic in self._with_key_schemas, topic in self._with_schemas
+        of_keys = topic in self._with_key_schemas
+        of_values = topic in self._with_schemas
         records = with_schema_prefixes(records, of_keys=of_keys, of_values=of_values)
         ids: SchemaIds = set()
         if of_values:

@@ -100,7 +100,8 @@ class Evaluator:
             key = id(selector), id(batch.value)
             if key not in self._readers:
                 self._readers[key] = ColumnReader({RESULT: selector}, batch.value.schema)
-            read, fields = self._readers[key], self._compile(selector, batch.value)[1]
+            read = self._readers[key]
+            fields = self._compile(selector, batch.value)[1]
             yield from attempted(batch, rejections, lambda piece: (piece, read(piece.with_fields(fields))[0]))
             return
         batch = batch.materialized()

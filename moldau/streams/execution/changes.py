@@ -24,7 +24,8 @@ from moldau.streams.state.formats.metadata_format import metadata_columns, plain
 
 logger = logging.getLogger("moldau.streams")
 
-_INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)
+_INSERT = int(ChangeKind.INSERT)
+_UPDATE_BEFORE = int(ChangeKind.UPDATE_BEFORE)
 _BATCH_CHANGES = 1 << 15
 OLD, NEW = "old", "new"
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, OLD: pl.Binary, NEW: pl.Binary, HEADERS: pl.Binary}
@@ -55,7 +56,8 @@ class RowChanges:
 
     def flush(self) -> None:
         """Emit the buffered changes of a table's rows as one batch."""
-        changes, self._changes = self._changes, []
+        changes = self._changes
+        self._changes = []
         self.emit(changes)
 
     def emit(self, changes: Sequence[Change], decode: Callable[[list[Any]], list[Any]] = list) -> None:
@@ -90,7 +92,9 @@ class RowChanges:
 
     def _listed_records(self, changes: Sequence[Change]) -> tuple[pl.DataFrame, list[Any]]:
         """Turn changes into records as `_records` does. Return the records and their rows."""
-        causes, kinds, rows = [], [], []
+        causes = []
+        kinds = []
+        rows = []
         for change in changes:
             _, _, old, new, _ = change
             if old is not None:

@@ -141,7 +141,9 @@ class ErrorPolicy:
                 hint = _INTERMEDIATE_HINT
             owner = "" if record.topic == self.source.topic else f" (set either on the input {self.source.topic})"
             raise _task_failed(record, describe_failure(error) + hint + _HINT + owner) from error
-        kind, text, stack = type(error).__name__, error_text(error), ""
+        kind = type(error).__name__
+        text = error_text(error)
+        stack = ""
         example = text if isinstance(error, Broken) else f"{kind}: {text}"
         if failure := user_failure(error):
             example = describe_failure(error)

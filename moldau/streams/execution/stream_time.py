@@ -109,7 +109,9 @@ class StreamTime:
 
         A record that is too far ahead of the clock gets FUTURE.
         """
-        self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
+        self._quiet_since_ms = None
+        self._quiet_ms = 0
+        self._earlier_quiet_ms = 0
         running = np.maximum.accumulate(timestamps)
         future = None
         if running[-1] > self._clock.now_ms:
@@ -128,7 +130,8 @@ class StreamTime:
 
     def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
         """Return a mask of the records that are too far in the future, and the upper limit for the stream time."""
-        clock, ahead_ms = self._clock, self._source.ahead_ms
+        clock = self._clock
+        ahead_ms = self._source.ahead_ms
         if clock.follows is ClockMode.NONE:
             return timestamps > clock.now_ms + ahead_ms, clock.now_ms
         future = np.zeros(len(timestamps), np.bool_)
@@ -149,7 +152,8 @@ class StreamTime:
 
     def progress(self) -> TimeProgress:
         """Return the partition's stream time, and whether it is idle or has ended."""
-        idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
+        idle_ms = self._source.idle_ms
+        empty = self.shown == UNKNOWN
         if self._quiet_since_ms is not None:
             if self._clock.once:
                 return TimeProgress(self.shown, self.shown, empty, ended=True)

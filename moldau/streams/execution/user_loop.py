@@ -53,7 +53,8 @@ class UserLoop:
         while not started.done() and not self._main.done() and not is_stopping():
             wait([started], _POLL_S)
         if self._main.done():
-            main, self._main = self._main, None
+            main = self._main
+            self._main = None
             main.result()
         elif not started.done():
             self._main.cancel()
@@ -80,7 +81,8 @@ class UserLoop:
             # Close from a new thread instead.
             threading.Thread(target=self.close, daemon=True).start()
             return
-        loop, self._loop = self._loop, None
+        loop = self._loop
+        self._loop = None
         if loop is None:
             return
         self.cancel()

@@ -41,7 +41,8 @@ class WorkBudget:
         self._spent_s = 0.0
         self.begin_stage()
         if self._has_called:
-            self.calling_rows, self._has_called = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE), False
+            self.calling_rows = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE)
+            self._has_called = False
 
     def begin_stage(self) -> None:
         """Give the next stage its share, so that a backlog in one stage cannot starve the later stages."""

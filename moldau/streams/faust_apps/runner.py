@@ -66,7 +66,8 @@ def _credentials(settings: Mapping[str, str]) -> Any:
         return None if tls is None else faust.SSLCredentials(tls)
     if mechanism == "OAUTHBEARER":
         return OAuthCredentials(oauth_cb=_TokenProvider(settings), ssl_context=tls)
-    user, password = settings.get("sasl.username"), settings.get("sasl.password")
+    user = settings.get("sasl.username")
+    password = settings.get("sasl.password")
     return faust.SASLCredentials(username=user, password=password, ssl_context=tls, mechanism=mechanism)
 
 

@@ -48,12 +48,14 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
 
     def report(self) -> ProgramReport:
         """Describe the Faust app as a stream program, with its state, agents, topics and record counts."""
-        app, steps = self._app, list[TopologyStep]()
+        app = self._app
+        steps = list[TopologyStep]()
         for agent in list(app.agents.values()):
             for topic in input_topics(agent):
                 steps.append(TopologyStep("source", f"read {topic}", topic=topic))
                 steps.append(TopologyStep("map", f"agent {agent.shortlabel.rpartition(' ')[2]}", len(steps) - 1))
-        read, written = dict(self._read), dict(self._written)
+        read = dict(self._read)
+        written = dict(self._written)
         changelogs = [table.changelog_topic.get_topic_name() for table in list(app.tables.values())]
         generated = [topic for topic in (*read, *written) if topic.endswith(("-repartition", "-__assignor-__leader"))]
         internal = list(dict.fromkeys([*changelogs, *generated, f"{app.conf.id}-__assignor-__leader"]))
@@ -72,7 +74,8 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
     def _status(self, request: RestRequest) -> ProgramReport:
         """Return the app's report, limited to the topics that the caller may describe."""
         require_group(request, self._app.conf.id)
-        report, caller = self.report(), request.caller
+        report = self.report()
+        caller = request.caller
         if caller.allows_cluster(AclOperation.DESCRIBE):
             return report
         return report.limited_to(caller.allowed_topics(AclOperation.DESCRIBE, report.external_topics))

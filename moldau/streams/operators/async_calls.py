@@ -40,7 +40,8 @@ from moldau.streams.state.time_progress import TimeProgress
 from moldau.streams.tracing.columns import traces_of
 
 _STARTED_MAX = 4096  # The maximum number of started calls per partition. A high `concurrency` increases it.
-_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
+_FIRST_WAIT_S = 0.1
+_LONGEST_WAIT_S = 10.0
 
 
 @dataclass(slots=True)
@@ -72,7 +73,8 @@ class AsyncOperator(QueryableOperator):
         self._futures: list[Future[None]] = []
         self._most = max(_STARTED_MAX, 4 * node.concurrency)
         step = context.plan.step
-        self._input, self._serde = step.inputs[0].step, ValueSerde(step.value)
+        self._input = step.inputs[0].step
+        self._serde = ValueSerde(step.value)
         # `AsyncResults` keeps only the latest result per key. If a later lookup uses several versions of a row, an
         # older version can be retracted too. `RowResults` is needed in that case.
         reads_table = self._input.is_table and not computes_versions(step)
@@ -108,7 +110,8 @@ class AsyncOperator(QueryableOperator):
 
     def _start(self, frame: pl.DataFrame) -> None:
         """Start the async calls for the records in `frame`."""
-        values, ids = self._context.values(0, frame), [b""] * frame.height
+        values = self._context.values(0, frame)
+        ids = [b""] * frame.height
         if self._input.is_updating:
             batch = numbered_batch(frame, self._input.value, values)
             ids = self._results.ids(batch)
@@ -140,7 +143,8 @@ class AsyncOperator(QueryableOperator):
         try:
             results = list(map(self._serde.encode, call.outcome if isinstance(call.outcome, list) else []))
         except Exception as error:  # noqa: BLE001 - a user's serializer may raise anything
-            results, call.outcome = [], error
+            results = []
+            call.outcome = error
         self._results.put(call.row, encode(results), call.stream_time)
         return call.outcome
 
@@ -228,7 +232,8 @@ class AsyncCaller:
 
     async def _attempt(self, value: Any, *, is_last: bool) -> list[Any] | Exception:
         """Call the function once with a timeout, and return its results or the error that it raised."""
-        node, task = self._node, asyncio.current_task()
+        node = self._node
+        task = asyncio.current_task()
         assert task is not None
         limit = asyncio.timeout(node.timeout_ms / 1000)
         try:
@@ -246,7 +251,8 @@ class AsyncCaller:
 
     async def _results(self, value: Any) -> list[Any]:
         """Call the user's function, and return the values that the step emits for this record."""
-        kind, called = self._node.kind, self._node.function(value)
+        kind = self._node.kind
+        called = self._node.function(value)
         if inspect.isasyncgen(called):
             return [item async for item in called]
         result = await called

@@ -75,7 +75,8 @@ class CapturedTable(StoredTable):
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the buffered change events, continue any deferred work, and emit the row changes."""
-        frames, self._frames = self._frames, []
+        frames = self._frames
+        self._frames = []
         for frame in concat_rows(frames).iter_slices(_BATCH_ROWS) if frames else ():
             self._apply(frame)
         if self._alignment.is_holding:
@@ -107,7 +108,8 @@ class CapturedTable(StoredTable):
 
         An event without a key concerns all rows. Between such events, only the order within each key matters.
         """
-        done, frame = 0, set_columns(frame, [row_numbers(ROW, frame.height)])
+        done = 0
+        frame = set_columns(frame, [row_numbers(ROW, frame.height)])
         for before, stop in pairwise([-1, *are_null(frame[GROUP_KEY]).nonzero()[0].tolist(), frame.height]):
             if stop - before > RUN_MIN:
                 self._apply_singly(frame[done : before + 1])
@@ -151,7 +153,8 @@ class CapturedTable(StoredTable):
             values = zipped(fixed_size(heads), rows)
         if not len(at) or (olds := self._rows.replace(keys, values, heads, rows)) is None:
             return events
-        times, marks = pl.Series(TIME, heads["timestamp"].copy()), pl.Series(SNAPSHOT, heads["is_initial"].copy())
+        times = pl.Series(TIME, heads["timestamp"].copy())
+        marks = pl.Series(SNAPSHOT, heads["is_initial"].copy())
         headers = frame[HEADERS] if HEADERS in frame.columns else nulls(frame.height).alias(HEADERS)
         change = keys.alias(KEY), times, olds.alias(OLD), column_of(rows).alias(NEW), headers
         self._changes.append(frame_of([*change, marks, frame[ROW]]))
@@ -184,7 +187,10 @@ class CapturedTable(StoredTable):
 
     def _emit(self) -> None:
         """Emit the buffered changes in the order of their events."""
-        frames, versions, self._changes, self._versions = self._changes, self._versions, [], []
+        frames = self._changes
+        versions = self._versions
+        self._changes = []
+        self._versions = []
         if versions:
             *_, marks, numbers = zip(*versions, strict=True)
             added = pl.Series(SNAPSHOT, marks), pl.Series(ROW, numbers, pl.UInt32)

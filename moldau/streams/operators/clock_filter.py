@@ -58,7 +58,8 @@ class ClockFilter:
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Handle the new rows, and then the stored rows that are due, as far as the commit has time."""
-        context, self._now_ms = self._context, now_ms
+        context = self._context
+        self._now_ms = now_ms
         read_ms = now_ms if context.clock.is_replay else min(progress.read_ms, now_ms)
         if not len(self._queue) and read_ms == self._finished_ms:
             return TimeProgress(idle=True)
@@ -108,7 +109,8 @@ class ClockFilter:
         """
         if not len(self._queue):
             return 0
-        frame, node = self._queue.take(most), self._node
+        frame = self._queue.take(most)
+        node = self._node
         rows = self._encoded.canonical(frame[VALUE]) if self._context.plan.inputs[0].step.is_updating else frame[VALUE]
         if causes := self._context.clock.causes:
             causes.note(self._context.plan.step, frame, rows)

@@ -19,7 +19,8 @@ from moldau.streams.state.keyed_store import key_time, time_key
 from moldau.streams.state.time_progress import TimeProgress
 
 DUPLICATE = "duplicate"  # the reason under which dropped duplicates are counted
-_ID, _EXPIRY = b"i", b"e"
+_ID = b"i"
+_EXPIRY = b"e"
 # The ids that will expire are stored in lists (the "e" entries). This is the approximate size limit of one list.
 _EXPIRY_BYTES = 1 << 16
 
@@ -60,7 +61,9 @@ class DeduplicationOperator:
         distinct = [id_ for id_ in dict.fromkeys(ids) if id_ is not None]
         stored = self._store.get_many([_ID + id_ for id_ in distinct])
         known = {id_: key_time(data) for id_, data in zip(distinct, stored, strict=True) if data is not None}
-        is_first, expiring, size = [], [], 0
+        is_first = []
+        expiring = []
+        size = 0
         for id_, time in zip(ids, times, strict=True):
             is_new = id_ not in known or time - known[id_] > self._within_ms
             is_first.append(is_new)
@@ -71,7 +74,8 @@ class DeduplicationOperator:
                 size += len(id_) + 2
                 if size >= _EXPIRY_BYTES:
                     self._schedule(expiring, time)
-                    expiring, size = [], 0
+                    expiring = []
+                    size = 0
         if expiring:
             self._schedule(expiring, known[expiring[-1]])
         return is_first

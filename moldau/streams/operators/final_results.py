@@ -35,7 +35,10 @@ from moldau.streams.state.keyed_store import key_time, time_key
 from moldau.streams.state.time_progress import TimeProgress
 from moldau.streams.tracing.columns import without_trace
 
-_HELD, _INDEX, _NEXT_NUMBER, _RETRACTED = b"h", b"i", b"n", b"r"
+_HELD = b"h"
+_INDEX = b"i"
+_NEXT_NUMBER = b"n"
+_RETRACTED = b"r"
 _RETRACTED_MS = milliseconds(REVISE_FOR, "revise_for")
 _SCHEMA = {STREAM_TIME: pl.Int64, TIME: pl.Int64, KEY: pl.Binary, VALUE: pl.Binary, HEADERS: pl.Binary}
 
@@ -124,7 +127,8 @@ class FinalResults:
 
     def _release(self, progress: InputProgress, most: int) -> int:
         """Emit a batch of results of closed windows, and return the number handled. `most` limits the batch size."""
-        closed, results = list(islice(self._closed(progress), most)), []
+        closed = list(islice(self._closed(progress), most))
+        results = []
         for _, sender, result in closed:
             self._remove(sender, result)
             if result.headers and self._replaces_released(result):

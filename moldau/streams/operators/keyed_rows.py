@@ -71,7 +71,8 @@ class _ClaimedKeys(StoredTable):
             update.headers = headers
             if change > 0:
                 update.has_repeats |= update.claims.get(row_key) is not None
-                update.claims[row_key], update.last_inserted = value, row_key
+                update.claims[row_key] = value
+                update.last_inserted = row_key
             else:
                 update.has_outdated |= update.claims.get(row_key) is not None
                 update.claims[row_key] = None
@@ -105,8 +106,11 @@ class KeyedRows(_ClaimedKeys):
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Apply the pending updates, emit the changed rows, and report keys that several rows share."""
-        updates, self._updates = self._updates, {}
-        store, changed, shared = self._context.store, [], []
+        updates = self._updates
+        self._updates = {}
+        store = self._context.store
+        changed = []
+        shared = []
         for stored_key, update in updates.items():
             final_at = update.stream_time + 1 if self._node.is_windowed else None
             change = update_claims(store, stored_key, update.claims, final_at)
@@ -161,8 +165,10 @@ class OutputKeys(_ClaimedKeys):
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Emit the new values. For each key that has lost its row, emit a remaining row or a tombstone."""
-        changes, self._changes = self._changes, []
-        updates, self._updates = self._updates, {}
+        changes = self._changes
+        self._changes = []
+        updates = self._updates
+        self._updates = {}
         if not self._writes_outdated and any(update.has_outdated for update in updates.values()):
             changes = self._without_outdated(changes)
         for frame in changes:

@@ -40,7 +40,8 @@ class LatestRows(StoredTable):
 
     def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Store the latest buffered value of each key, and emit the rows that changed."""
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         if new:
             frame = concat_rows(new)
             apply = self._apply_singly if frame.height < COLUMN_MIN else self._apply

@@ -26,7 +26,8 @@ from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, O
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.time_progress import TimeProgress
 
-_ROW, _COUNT = b"r", b"n"
+_ROW = b"r"
+_COUNT = b"n"
 _DIGEST_DIGITS = 32
 
 _Change = tuple[bytes, int, int]  # a value, its `ChangeKind`, and its time
@@ -60,13 +61,17 @@ class MaterializedRows(StoredTable):
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Apply the buffered inserts and retractions to the store, and emit the rows that changed."""
-        by_key, self._changes = self._changes if self._is_keyed else dict(self._numbered()), {}
-        store, written, changed = self._context.store, {}, []
+        by_key = self._changes if self._is_keyed else dict(self._numbered())
+        self._changes = {}
+        store = self._context.store
+        written = {}
+        changed = []
         for (key, changes), stored in zip(by_key.items(), store.get_many(by_key, _ROW), strict=True):
             before = [] if stored is None else decode(stored)
             if (after := _applied(before, changes)) != before:
                 written[key] = encode(after) if after else None
-                old, new = before[-1] if before else None, after[-1] if after else None
+                old = before[-1] if before else None
+                new = after[-1] if after else None
                 if old != new:
                     changed.append((key, changes[-1][2], old, new, None))
         store.put_many(written, list(written.values()), _ROW)
@@ -82,7 +87,8 @@ class MaterializedRows(StoredTable):
         for content, changes in self._changes.items():
             if not (added := sum(1 if kind > 0 else -1 for _, kind, _ in changes)):
                 continue
-            digest, (value, _, time) = content_digest(content), changes[-1]
+            digest = content_digest(content)
+            value, _, time = changes[-1]
             before = decode(store.get(_COUNT + digest) or encode(0))
             after = before + added
             store.put_or_delete(_COUNT + digest, encode(after) if after else None)

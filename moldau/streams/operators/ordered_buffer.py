@@ -142,18 +142,22 @@ class OrderedBuffer:
         self, peeked: dict[QueueId, tuple[pl.DataFrame, Timestamps]], limit: OrderKey, rows: int
     ) -> OrderedRows:
         """Merge the leading rows of several queues in order, up to the position `limit` and at most `rows` rows."""
-        frames, queue_times = [], []
+        frames = []
+        queue_times = []
         for name, (frame, times) in peeked.items():
             count = int(np.searchsorted(times, limit[0], "right" if name <= limit[1] else "left"))
             frames.append(frame[:count])
             queue_times.append(times[:count])
         self._peeked = [self._queues[name] for name in peeked]
         self._origins = np.repeat(np.arange(len(peeked)), [len(times) for times in queue_times])
-        frame, times = frames[0], queue_times[0]
+        frame = frames[0]
+        times = queue_times[0]
         if len(peeked) > 1:
             times = np.concatenate(queue_times)
             order = np.argsort(times, kind="stable")[:rows]
-            frame, times, self._origins = concat_rows(frames)[order], times[order], self._origins[order]
+            frame = concat_rows(frames)[order]
+            times = times[order]
+            self._origins = self._origins[order]
         return OrderedRows(frame, times, np.array([name[0] for name in peeked])[self._origins])
 
 

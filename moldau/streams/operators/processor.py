@@ -37,7 +37,8 @@ _DECODED_ROWS = 1024  # This many rows are decoded at once, so that they stay in
 
 def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
     """Return the states that a processor has in a store."""
-    node, steps = cast(ProcessNode, plan.what), [plan.step, *(sent.step for sent in plan.inputs.values())]
+    node = cast(ProcessNode, plan.what)
+    steps = [plan.step, *(sent.step for sent in plan.inputs.values())]
     return ProcessorStates(store, node.name, node.state, [step.value.type for step in steps], node.migrate)
 
 
@@ -79,7 +80,8 @@ class ProcessOperator:
         `most` limits the batch size.
         """
         ctx = self._ctx
-        self._most, self._fired = most, 0
+        self._most = most
+        self._fired = 0
         expired = self._expire(progress) if self._node.ttl_ms is not None else 0
         rows = self._rows = self._buffer.peek(progress, most)
         until = min(progress.combined.closing, self._buffer.next_time) if rows is None else int(rows.times[-1])
@@ -127,12 +129,19 @@ class ProcessOperator:
 
         It stops early when the limit on time, timers or outputs is reached.
         """
-        ctx, states, budget = self._ctx, self.states.loaded, self._context.clock.budget
+        ctx = self._ctx
+        states = self.states.loaded
+        budget = self._context.clock.budget
         keys = rows.frame[GROUP_KEY].to_list()
         self.states.load(keys)
-        due, outputs, most, fence = ctx.due, ctx.outputs, self._most_outputs, self._fence[0]
-        seconds, deadline_s = budget.seconds, budget.deadline_s
-        call, on_record = self._call_or_undo if self._is_tolerant else self._call, self._node.on_record
+        due = ctx.due
+        outputs = ctx.outputs
+        most = self._most_outputs
+        fence = self._fence[0]
+        seconds = budget.seconds
+        deadline_s = budget.deadline_s
+        call = self._call_or_undo if self._is_tolerant else self._call
+        on_record = self._node.on_record
         if spans := self._context.clock.spans:
             on_record = spans.for_rows(on_record, rows.frame)
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
@@ -145,9 +154,13 @@ class ProcessOperator:
             # processing such a record, fire its key's timers up to its timestamp.
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
-            ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
+            ctx.row = row
+            ctx.time = time
+            ctx.stream_time = stream_time
             if is_plain:  # `_call`, inlined for speed
-                ctx.group, ctx.entry, ctx.state = key, entry, entry.state
+                ctx.group = key
+                ctx.entry = entry
+                ctx.state = entry.state
                 entry.expires = NEVER
                 try:
                     if (result := on_record(value, ctx)) is not None:
@@ -163,7 +176,8 @@ class ProcessOperator:
 
     def _fire_due(self, until: int) -> bool:
         """Fire the event-time timers that are due by `until`. Return False if a work limit is reached first."""
-        due, states = self._ctx.due, self.states.loaded
+        due = self._ctx.due
+        states = self.states.loaded
         while due and due[0][0] <= until:
             if due[0] > self._fence or self._is_full():
                 return False
@@ -203,7 +217,10 @@ class ProcessOperator:
         if self._node.on_timer is None:  # Ignore a timer that an earlier version of the program has set.
             return
         ctx = self._ctx
-        ctx.row, ctx.time, ctx.stream_time, ctx.timer = None, time, stream_time, name
+        ctx.row = None
+        ctx.time = time
+        ctx.stream_time = stream_time
+        ctx.timer = name
         (self._call_or_undo if self._is_tolerant else self._call)(key, entry, self._node.on_timer, (ctx,))
         ctx.timer = None
 
@@ -217,8 +234,11 @@ class ProcessOperator:
 
         Return False if the function raised and the error policy lets the program continue.
         """
-        ctx, ttl_ms = self._ctx, self._node.ttl_ms
-        ctx.group, ctx.entry, ctx.state = key, entry, entry.state
+        ctx = self._ctx
+        ttl_ms = self._node.ttl_ms
+        ctx.group = key
+        ctx.entry = entry
+        ctx.state = entry.state
         if ttl_ms is None:
             entry.expires = NEVER
         elif entry.expires <= ctx.stream_time:
@@ -241,7 +261,8 @@ class ProcessOperator:
     ) -> bool:
         """Call a user's function. If it fails, undo its changes to state, timers and outputs, and return False."""
         outputs = self._ctx.outputs
-        had_state, count = entry.state is not None, len(outputs)
+        had_state = entry.state is not None
+        count = len(outputs)
         times = entry.expires, entry.timers.copy(), entry.wall_timers.copy()
         if self._call(key, entry, function, arguments):
             return True
@@ -252,7 +273,8 @@ class ProcessOperator:
 
     def _fail(self, error: Exception) -> None:
         """Report the error of the current record or timer to the error policy."""
-        ctx, rows = self._ctx, self._rows
+        ctx = self._ctx
+        rows = self._rows
         if ctx.row is None or rows is None:
             self._context.fail(0, {GROUP_KEY: ctx.group, TIME: ctx.time}, error)
         else:

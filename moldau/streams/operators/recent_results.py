@@ -25,7 +25,9 @@ from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 from moldau.streams.state.time_progress import TimeProgress
 
-_FRAME, _TIME, _NEWEST = b"f", b"t", b"n"
+_FRAME = b"f"
+_TIME = b"t"
+_NEWEST = b"n"
 _ZERO = time_key(0)
 _PAGE_ROWS = 1000
 
@@ -41,7 +43,8 @@ class RecentResults(QueryableOperator):
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Store the buffered results for queries, and return the input's time progress unchanged."""
-        frames, self._frames = self._frames, []
+        frames = self._frames
+        self._frames = []
         if frames:
             self._keep(concat_rows(frames))
         return progress.combined
@@ -86,7 +89,8 @@ class RecentResults(QueryableOperator):
 
     def _committed(self, window: int) -> pl.DataFrame | None:
         """Return the fields of the results that were not retracted, or None if there are none."""
-        node, view = self._node, self._store.view
+        node = self._node
+        view = self._store.view
         prefix = _FRAME if node.window_ms is None else _FRAME + time_key(window + node.window_ms - 1)
         frames = [frame_from_bytes(data) for _, data in view.range(prefix, prefix_end(prefix))]
         if not frames:

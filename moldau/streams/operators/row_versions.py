@@ -112,7 +112,8 @@ class RowVersions:
 
     def _reduce(self, frame: pl.DataFrame) -> None:
         """Reduce each record into its key's stored value, and emit every intermediate value."""
-        function, decode = self._what.aggregates[REDUCED].function, self._serde.decode
+        function = self._what.aggregates[REDUCED].function
+        decode = self._serde.decode
         assert function is not None
         rows = zip(frame[GROUP_KEY].to_list(), frame[SINCE].to_list(), self._context.values(0, frame), strict=True)
         for at, (key, time, value) in enumerate(rows):
@@ -152,7 +153,8 @@ class VersionAggregator:
         """Apply records to their groups, and yield one row version for each group and time."""
         if frame.is_empty():
             return
-        groups, values = self.groups, self._context.values(0, frame) if VALUE in frame.columns else ()
+        groups = self.groups
+        values = self._context.values(0, frame) if VALUE in frame.columns else ()
         try:
             records = numbered_batch(frame, self._what.of, values)
             records.with_fields(self._what.columns)

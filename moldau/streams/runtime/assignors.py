@@ -23,7 +23,8 @@ from moldau.client.model import ANCHOR_MARK, SOLE_MARK, MemberDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
-EAGER, COOPERATIVE = "range", "cooperative-sticky"
+EAGER = "range"
+COOPERATIVE = "cooperative-sticky"
 
 Partition = tuple[str, int]
 

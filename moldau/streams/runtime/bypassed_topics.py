@@ -49,7 +49,8 @@ class BypassedTopics:
 
     def park(self, processed: Mapping[Partition, int]) -> None:
         """Stop fetching the partitions that have no more records. `processed` has the committed offsets."""
-        handover, positions = self._handover, self._reader.positions
+        handover = self._handover
+        positions = self._reader.positions
         if self._engine.is_alone and len(self.parked) < len(handover.owned):
             idle = (handover.owned & self._reader.drained()).difference(handover.unread)
             parked = {place: positions[place] for place in idle if positions[place] == processed.get(place)}

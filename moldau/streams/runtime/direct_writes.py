@@ -22,7 +22,8 @@ logger = logging.getLogger("moldau.streams")
 
 # Direct writes resume after a number of small transactions in a row. The number doubles each time, and falls by one
 # with each direct transaction. These are its limits.
-RESUME_COMMITS_MIN, _RESUME_COMMITS_MAX = 10, 1000
+RESUME_COMMITS_MIN = 10
+_RESUME_COMMITS_MAX = 1000
 _MARKERS_S = 0.5
 
 

@@ -39,7 +39,8 @@ _GUESSED_BYTES = 1024  # the size of a topic's records until some have been deco
 _PIECE_S = 0.3
 # The number of records per piece if user functions run. The upper limit is low, because a function may suddenly become
 # slow.
-_FIRST_PIECE, _LARGEST_PIECE = 1, 4096
+_FIRST_PIECE = 1
+_LARGEST_PIECE = 4096
 _SLOW_PIECE_S = 1.0  # If a piece took longer than this, it may have caused a transaction timeout.
 
 
@@ -88,8 +89,11 @@ class RecordFeeder:
 
         Return their topic, or "" if they must wait.
         """
-        part, owners = self.parts[0], None
-        place, records, merged = part[:2], self._rest, [part]
+        part = self.parts[0]
+        owners = None
+        place = part[:2]
+        records = self._rest
+        merged = [part]
         if records is None:
             merged = self._mergeable()
             if self._records_before_kernels > 0:
@@ -124,7 +128,9 @@ class RecordFeeder:
 
     def _mergeable(self) -> list[FetchedPartition]:
         """Return the oldest fetched part, with the following parts of its topic if all of them fit into one piece."""
-        first, merged, count = self.parts[0], [], 0
+        first = self.parts[0]
+        merged = []
+        count = 0
         most = min(_MERGED_RECORDS, self._piece_records(first[:2]), self._most_records(first))
         for part in self.parts if first.topic in self.engine.plan.sources else ():
             count += record_count(part)

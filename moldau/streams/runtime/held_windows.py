@@ -27,7 +27,8 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
 
     The newest record of such a partition is much older than the newest record of another partition.
     """
-    graph, times = ProgramGraph(engine.plan), engine.partition_times()
+    graph = ProgramGraph(engine.plan)
+    times = engine.partition_times()
     lags: dict[Partition, int] = {}
     for step in filter(_waits_for_event_time, graph.stages):
         sources = [times[source] for source in graph.before([step]).intersection(times) if not source.is_table]

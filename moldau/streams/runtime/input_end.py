@@ -47,7 +47,9 @@ class InputEnd:
         if own != self.partitions or self._reads_own_output(written):
             return {}
         if self._rebalances != self._engine.clock.rebalances:  # another instance may have read further
-            self._rebalances, self._first_ends, self._limits = self._engine.clock.rebalances, {}, {}
+            self._rebalances = self._engine.clock.rebalances
+            self._first_ends = {}
+            self._limits = {}
         if not self._limits:
             inputs = self._inputs
             tables = inputs & {table for place in own for table in self._engine.join_tables.awaited(*place)}
@@ -71,7 +73,8 @@ class InputEnd:
         if self._reads_own_output(written):
             return False
         with suppress(KafkaException, KafkaError, Unreachable), BulkReader(self._connection) as reader:
-            before, self._newest = self._newest, reader.offsets(self._inputs, LATEST)
+            before = self._newest
+            self._newest = reader.offsets(self._inputs, LATEST)
             self._goal = self._goal or self._newest
             if not before or before == self._newest:
                 return False
@@ -105,7 +108,8 @@ class InputEnd:
             return True
         with suppress(KafkaException, KafkaError, Unreachable):
             if self._awaited_ms != committed_ms or self._awaited.keys() != others:
-                self._awaited, self._awaited_ms = self._ends(others), committed_ms
+                self._awaited = self._ends(others)
+                self._awaited_ms = committed_ms
             committed = self._admin.committed(plan.app)
             return all(committed.get(place, 0) >= end for place, end in self._awaited.items())
         return False

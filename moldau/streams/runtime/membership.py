@@ -246,7 +246,8 @@ class GroupMembership:
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         """Record a new assignment. `poll` opens its tasks after this callback has returned."""
         (consumer.incremental_assign if self.is_cooperative else consumer.assign)(partitions)
-        joined_before, self._joined_as = self._joined_as, self.member
+        joined_before = self._joined_as
+        self._joined_as = self.member
         self._identity.joined(self._joined_as)
         self.problem = ""
         self._engine.clock.rebalances += 1
@@ -258,7 +259,8 @@ class GroupMembership:
             if assigned or not self._owned:  # an unchanged assignment must not interrupt a restore
                 self._assigned = list(self._owned)
             return
-        self._assigned, self._is_revoked = assigned, False
+        self._assigned = assigned
+        self._is_revoked = False
         # Close the tasks of moved partitions at once. Another member may process such a partition and later give it
         # back, and the state in memory would then be stale.
         # If the member id has changed, this member expired during the rebalance, which no callback reports. Any
@@ -271,7 +273,9 @@ class GroupMembership:
         if self.owns_partitions:
             self._runner.commit()
         if not self.is_cooperative:
-            self.owns_partitions, self._is_revoked, self._assigned = False, True, None
+            self.owns_partitions = False
+            self._is_revoked = True
+            self._assigned = None
             consumer.unassign()
             return
         if not self._is_closing:  # when closing, keep the state for the last snapshot and for queries

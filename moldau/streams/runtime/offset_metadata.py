@@ -24,7 +24,8 @@ from moldau.streams.state.time_progress import UNKNOWN
 _PARTITIONS = "#"
 _START = "@"
 _FORCED = "!"
-_FRONTIER, _WRITTEN = ">", "<"
+_FRONTIER = ">"
+_WRITTEN = "<"
 _IDS_PER_OFFSET = 16
 # A topic id is repeated in the offset metadata of at least this many input topics, if the program has that many.
 _COPIES_MIN = 4
@@ -42,7 +43,8 @@ class OffsetMetadataCodec:
         """Prepare the entries for each topic. `keyed` has the partition counts that must not change."""
         self.keyed = keyed or {}
         self._topics = {_checksum(topic): (topic, _checksum(id_)) for topic, id_ in ids.items()}
-        shared, inputs = [*plan.internal_topics, *plan.table_sources], plan.inputs
+        shared = [*plan.internal_topics, *plan.table_sources]
+        inputs = plan.inputs
         shares = max(1, min(len(shared) // _IDS_PER_OFFSET, len(inputs) // _COPIES_MIN))
         self._texts = {}
         for number, topic in enumerate(inputs):
@@ -93,9 +95,11 @@ def stored_forced_epoch(metadata: str) -> int:
 
 def stored_frontiers(metadata: str) -> Frontiers:
     """Return the frontiers in an offset's metadata. A frontier is a time before which all results are written."""
-    entries, frontiers = _parse(metadata)[1], {}
+    entries = _parse(metadata)[1]
+    frontiers = {}
     for key in (name.removeprefix(_FRONTIER) for name in entries if name.startswith(_FRONTIER)):
-        text, written = entries[_FRONTIER + key], int(entries.get(_WRITTEN + key, UNKNOWN))
+        text = entries[_FRONTIER + key]
+        written = int(entries.get(_WRITTEN + key, UNKNOWN))
         frontiers[key] = Frontier(int(text.rstrip("ie")), "i" in text, "e" in text, written)
     return frontiers
 
@@ -110,7 +114,8 @@ def without_ids(metadata: str, topics: Iterable[str], listed: Iterable[str]) -> 
     Each topic in `listed` gets an entry with an empty id. This records that the program has the topic, but accepts any
     id for it.
     """
-    (times, entries), names = _parse(metadata), set(map(_checksum, topics))
+    times, entries = _parse(metadata)
+    names = set(map(_checksum, topics))
     entries = {name: entries[name] for name in entries if name not in names} | dict.fromkeys(map(_checksum, listed), "")
     return f"{times};{','.join(f'{name}={text}' for name, text in entries.items())}"
 

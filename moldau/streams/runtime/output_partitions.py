@@ -80,7 +80,8 @@ def has_moved_rows(connection: Connection, topic: str, partitions: int) -> bool:
             return False
         with BulkReader(connection, max_bytes=_SAMPLE_BYTES, max_wait_ms=10) as reader:
             places = [(topic, number) for number in range(partitions)]
-            starts, ends = reader.offsets(places, EARLIEST), reader.offsets(places, LATEST, refresh=False)
+            starts = reader.offsets(places, EARLIEST)
+            ends = reader.offsets(places, LATEST, refresh=False)
             # Sample the first partition with records. It is probably an original one, because added partitions get
             # higher numbers.
             oldest = next((place for place in places if starts[place] < ends[place]), None)

@@ -68,11 +68,14 @@ def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str], *, w
     policy = configs.get("cleanup.policy", "")
     has_limit = any(int(configs.get(name) or -1) >= 0 for name in ("retention.ms", "retention.bytes"))
     if wanted.is_compacted and "delete" in policy and has_limit:
-        loss, needed = "retention would delete rows that are still current", "compact"
+        loss = "retention would delete rows that are still current"
+        needed = "compact"
     elif wanted.is_compacted and policy == "delete":
-        loss, needed = "rows that were replaced or deleted would stay in it", "compact"
+        loss = "rows that were replaced or deleted would stay in it"
+        needed = "compact"
     elif not wanted.has_row_keys and "compact" in policy:
-        loss, needed = "compaction would delete results that share a key", "delete"
+        loss = "compaction would delete results that share a key"
+        needed = "delete"
     else:
         if warns and not wanted.is_compacted and "delete" in policy:
             _warn_of_retention(topic, wanted.retention_ms, int(configs.get("retention.ms") or -1))

@@ -147,7 +147,8 @@ def _activity(worker: StreamWorker) -> WorkerActivity | None:
 
 def _has_finished(worker: StreamWorker, pool: ProcessPool) -> bool:
     """Return whether this process and all its children have run out of work."""
-    engine, own = worker.engine, _activity(worker)
+    engine = worker.engine
+    own = _activity(worker)
     if engine is None or own is None:
         return False
     return pool.has_finished(own, sum(engine.partitions[topic] for topic in worker.plan.inputs))

@@ -67,7 +67,8 @@ class ProcessIdentity:
                 if isinstance(error, BlockingIOError):
                     continue
                 raise
-            self._path, self._handle = path, handle
+            self._path = path
+            self._handle = handle
             lines = os.read(handle, _FILE_BYTES).decode(errors="replace").split("\n")
             self._inode_line = f"{_INODE}{os.fstat(handle).st_ino}"
             # Ignore a copied file, because processes with the same id would fence each other forever.

@@ -75,7 +75,9 @@ class RegistryGate:
 
     def stop_waiting(self) -> None:
         """Stop waiting for the registry, because the schemas have arrived or this process no longer needs them."""
-        self._since_s, self._has_warned, self.problem = None, False, ""
+        self._since_s = None
+        self._has_warned = False
+        self.problem = ""
 
     def close(self) -> None:
         if self._cache is not None:

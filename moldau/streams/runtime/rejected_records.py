@@ -98,7 +98,8 @@ class RejectedRecords:
 
     def take_error(self) -> KafkaError | None:
         """Return and clear the last rejection, if there is one."""
-        error, self._last = self._last, None
+        error = self._last
+        self._last = None
         return error
 
     def reason(self, record: int, timestamp: int | None) -> str | None:

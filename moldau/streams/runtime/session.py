@@ -50,13 +50,16 @@ _JOIN_POLL_S = 0.005
 _QUIET_READ_S = 0.1
 # An idle worker commits less often. The interval is its idle time multiplied by `_QUIET_SHARE`, but at most
 # `_QUIET_COMMIT_S`.
-_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
+_QUIET_SHARE = 0.2
+_QUIET_COMMIT_S = 0.5
 # With --once, stop after this much idle time if offsets cannot prove that the work is done.
 ONCE_IDLE_S = 1.0
 # How long a broker may hold a fetch. With --once the wait is short, because the run ends after an empty fetch.
-_FETCH_WAIT_MS, _ONCE_FETCH_WAIT_MS = 500, 10
+_FETCH_WAIT_MS = 500
+_ONCE_FETCH_WAIT_MS = 10
 # The size of a partition's fetch. Programs with tables feed smaller pieces.
-_FETCH_BYTES, _TABLE_FETCH_BYTES = 8_000_000, 4 << 20
+_FETCH_BYTES = 8_000_000
+_TABLE_FETCH_BYTES = 4 << 20
 _CUT_FEED_S = 0.3  # how long a due commit waits for the records before a cut to be fed
 _LAGGING_COMMIT_S = 2.5  # the longest commit that a lagging worker aims at
 _REST_SHARE = 0.1  # With live input, at least this share of an interval passes between commits.
@@ -87,7 +90,9 @@ class WorkerSession:
     """Fetches, processes and commits records, with one group membership and one transactional writer."""
 
     def __init__(self, worker: WorkerContext, identity: ProcessIdentity, assignor: TaskAssignor) -> None:
-        app, connection, options = worker.plan.app, worker.connection, worker.options
+        app = worker.plan.app
+        connection = worker.connection
+        options = worker.options
         self._worker = worker
         self._commit_interval_s = options.commit_interval_ms / 1000
         self._certificates = TlsWatch(connection.settings)
@@ -153,7 +158,8 @@ class WorkerSession:
 
     def inherit(self, earlier: WorkerSession) -> None:
         """Take over the previous session's counters, and its list of offsets at which processing was slow."""
-        self.fed, self.dropped = earlier.fed, earlier.dropped
+        self.fed = earlier.fed
+        self.dropped = earlier.dropped
         self._feeder.slow_until = earlier._feeder.slow_until
         self.written = self._written_before = earlier.written
 
@@ -220,7 +226,8 @@ class WorkerSession:
 
     def _can_continue_step(self) -> bool:
         """Return whether sources are paused for a large step, and the step has all the input that it can take."""
-        engine, positions = self._engine, self._reader.positions
+        engine = self._engine
+        positions = self._reader.positions
         return (
             bool(engine.outputs.paused)
             and not self._feeder.parts
@@ -232,7 +239,8 @@ class WorkerSession:
 
     def _commit_and_plan(self, committed: Callable[[WorkerSession], None]) -> None:
         """Commit, do the work between transactions, and set the time of the next commit."""
-        was_at_cut, began_s = self._is_at_cut(), time.monotonic()
+        was_at_cut = self._is_at_cut()
+        began_s = time.monotonic()
         if self._fed and self._is_live():  # Count the interval from the fetch, so that feeding does not lengthen it.
             began_s = max(self._fetched_s, min(self._due_s, began_s))
         self._is_busy = self.commit() or not self._is_drained() or (self.once and not self._has_read_own_writes())
@@ -249,7 +257,8 @@ class WorkerSession:
 
     def _note_activity(self, began_s: float) -> None:
         """Slow down the commits of an idle worker, and end a run with `once` that has finished."""
-        due_s, is_busy = self._due_s, self._is_busy
+        due_s = self._due_s
+        is_busy = self._is_busy
         busy_s = max(due_s, self.activity.busy_s) if is_busy else self.activity.busy_s
         quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due_s - busy_s), _QUIET_COMMIT_S)
         self._quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due_s)
@@ -301,7 +310,8 @@ class WorkerSession:
 
     def _warn_of_open_transactions(self) -> None:
         """Warn about each input partition whose last records could not be read because of an open transaction."""
-        positions, drained = self._reader.positions, self._reader.drained()
+        positions = self._reader.positions
+        drained = self._reader.drained()
         for place, (end, _) in sorted(self._reader.timed_ends.items()):
             if place[0] in self._external_topics and place in drained and positions[place] < end:
                 logger.warning(
@@ -505,7 +515,8 @@ class WorkerSession:
 
     def _offset_metadata(self, place: Partition) -> str:
         """Return what is stored with a partition's committed offset."""
-        times, frontiers = self._engine.times(*place), self._engine.frontiers(*place)
+        times = self._engine.times(*place)
+        frontiers = self._engine.frontiers(*place)
         return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers, self.forced_epoch)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:

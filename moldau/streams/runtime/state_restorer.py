@@ -31,7 +31,8 @@ _READ_S = 0.02
 _BATCH_RECORDS = 1 << 15
 _BULK_RECORDS = 2048  # decode smaller fetches in Python, which avoids loading the compiled decoder
 _BATCH_BYTES = 8 << 20
-_BAR_INTERVAL_S, _LOG_INTERVAL_S = 0.2, 5.0
+_BAR_INTERVAL_S = 0.2
+_LOG_INTERVAL_S = 5.0
 _BAR_WIDTH = 30
 
 
@@ -140,7 +141,9 @@ class StateRestorer:
                 if len(batch) >= _BATCH_RECORDS or size >= _BATCH_BYTES:
                     yield batch, times
                     self._advance(log, min(piece.next_position, end), len(batch))
-                    batch, times, size = [], [], 0
+                    batch = []
+                    times = []
+                    size = 0
                     self._poll()
         if batch:
             yield batch, times

@@ -116,7 +116,8 @@ class ProgramStatus:
 
     def _own_report(self) -> ProgramReport:
         """Return the status of this process alone."""
-        worker, session = self._worker, self._worker.session
+        worker = self._worker
+        session = self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
             # Describe the plan again, because the stored state decides the names of topics and the form of views.
             self._described = described(worker.plan)
@@ -146,7 +147,8 @@ class ProgramStatus:
         """Return the steps with their current watermarks and costs."""
         if (engine := self._worker.engine) is None:
             return self._described.steps
-        times, costs = engine.watermarks(), engine.clock.costs
+        times = engine.watermarks()
+        costs = engine.clock.costs
         return [
             structs.replace(
                 step,
@@ -159,7 +161,8 @@ class ProgramStatus:
 
     def _consistency(self) -> Consistency | None:
         """Return the guarantee of this process, or None while it neither processes partitions nor is a spare."""
-        engine, session = self._worker.engine, self._worker.session
+        engine = self._worker.engine
+        session = self._worker.session
         if engine is None or session is None or not session.group.is_running:
             return None
         if not session.group.open:
@@ -242,7 +245,8 @@ def described(plan: ExecutionPlan) -> ProgramReport:
 
 def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
     """Describe one step for the status report."""
-    what, text = step.what, str(step.what)
+    what = step.what
+    text = str(step.what)
     if isinstance(what, SourceNode | SinkNode):
         return TopologyStep("source" if isinstance(what, SourceNode) else "sink", text, topic=what.topic)
     if isinstance(what, AggregationNode):
@@ -258,7 +262,8 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
 
 def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     """Describe the table of a plain aggregation for the status report."""
-    what, group = table.what, table.what.group
+    what = table.what
+    group = table.what.group
     results = {name: column.result(what.of.schema) for name, column in what.aggregates.items() if name != REDUCED}
     time_field = plan.stream_of(table.root).timestamp
     extremes = {

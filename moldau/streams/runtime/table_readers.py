@@ -113,7 +113,8 @@ class TableBarrier:
 
     def _released(self, place: Partition) -> list[FetchedPartition]:
         """Remove and return a partition's held records whose tables have caught up. Pause or resume fetching it."""
-        held, released = self._held[place], []
+        held = self._held[place]
+        released = []
         while held and (ends := held[0][1].offsets) is not None and self._tables.have_rows(*place, ends):
             released.append(held.popleft()[0])
         if not held:
@@ -161,7 +162,8 @@ class GlobalTableReader:
         if not self._parts:
             self._fetch(timeout_s)
         if self._parts:
-            place, records = self._parts[0][:2], columns(self._parts[0])
+            place = self._parts[0][:2]
+            records = columns(self._parts[0])
             if not self._registry.admits(self._engine.formats.schema_ids(place[0], records)):
                 return
             self._engine.join_tables.feed_global(*place, records)

@@ -16,7 +16,8 @@ logger = logging.getLogger("moldau.streams")
 SETTING = "transaction.timeout.ms"
 DEFAULT_MS = 10_000
 # Each stateful step adds partitions to a transaction, so a large program starts with a longer timeout.
-_MS_PER_STAGE, _LONGEST_DEFAULT_MS = 250, 60_000
+_MS_PER_STAGE = 250
+_LONGEST_DEFAULT_MS = 60_000
 # The longest transaction timeout. It is below max.poll.interval.ms, because the consumer is not polled during the work.
 _LONGEST_MS = 240_000
 _FACTOR = 4
@@ -67,7 +68,8 @@ class TransactionTimeout:
         worked_s = self._take_worked_s()
         if worked_s * 1000 < 0.8 * self.ms:  # 80% already counts as too slow, because writing takes time too
             return
-        self._overruns, self._quick_commits = self._overruns + 1, 0
+        self._overruns = self._overruns + 1
+        self._quick_commits = 0
         if self._overruns < _OVERRUNS:
             return
         problem = f"one commit needed {worked_s:.0f} s or more, and {SETTING} is {self.ms}"
@@ -83,5 +85,6 @@ class TransactionTimeout:
             self.ms = self._default_ms
 
     def _take_worked_s(self) -> float:
-        worked_s, self._worked_s = self._worked_s, 0.0
+        worked_s = self._worked_s
+        self._worked_s = 0.0
         return worked_s

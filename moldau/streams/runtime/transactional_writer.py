@@ -43,7 +43,9 @@ _GRACE_S = 1.0  # Wait this much longer than the client's own timeout, because t
 _CONNECT_S = 0.5
 _LINGER_MS = 1000
 # A burst fits into one batch. librdkafka's thread spins while a partition's next batch waits for the previous one.
-_BURST_RECORDS, _BURST_BYTES, _BURST_S = 9000, 800_000, 1.0
+_BURST_RECORDS = 9000
+_BURST_BYTES = 800_000
+_BURST_S = 1.0
 _DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
 # A transaction's records are kept in memory for `repeat_transaction`, but only up to this size.
 _REPEATABLE_BYTES = 32 << 20
@@ -83,7 +85,8 @@ class TransactionalWriter:
         self._transactional_id = transactional_id
         self._refusals = refusals
         self._timeout = timeout
-        self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
+        self._producer = self._new_producer()
+        self._producer_timeout_ms = timeout.ms
         self._writes: list[Iterable[tuple[Any, ...]]] = []  # the records that librdkafka got; iterable only once
         self.in_transaction = False
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
@@ -324,7 +327,8 @@ class TransactionalWriter:
 
     def take_timestamps(self) -> dict[str, int | None]:
         """Return the timestamp of the first record that each topic got since the last call."""
-        timestamps, self._timestamps = self._timestamps, {}
+        timestamps = self._timestamps
+        self._timestamps = {}
         return timestamps
 
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:

@@ -57,12 +57,14 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
+_FIRST_WAIT_S = 0.2
+_LONGEST_WAIT_S = 10.0
 _DIAGNOSIS_S = 2.0  # the timeout of diagnostic requests; short, because they delay the next attempt
 _MISSING_INPUT_S = 1.0  # the interval between checks for an input topic that does not exist yet
 # After `_IDLE_S` without work, a worker stores a hash of its offsets (see `promotions`). The second constant is the
 # minimum time between two such writes.
-_IDLE_S, _IDLE_DIGEST_INTERVAL_S = 10.0, 60.0
+_IDLE_S = 10.0
+_IDLE_DIGEST_INTERVAL_S = 60.0
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
@@ -114,7 +116,8 @@ class StreamWorker(WorkerContext):
 
     def purgeable_offsets(self) -> dict[Partition, int]:
         """Return the committed offsets of the repartition topics. Earlier records are never read again."""
-        engine, session = self.engine, self.session
+        engine = self.engine
+        session = self.session
         if engine is None or session is None:
             return {}
         committed = session.committed
@@ -170,7 +173,8 @@ class StreamWorker(WorkerContext):
             self._first_start.commit(cluster)
             if problem != logged:
                 logger.warning("%s", problem or "all input topics exist now")
-                logged, self.retried_error = problem, reported_error(problem) if problem else None
+                logged = problem
+                self.retried_error = reported_error(problem) if problem else None
             if not problem:
                 return True
             self.delayed.set()

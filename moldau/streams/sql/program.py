@@ -91,12 +91,15 @@ class SqlProgram:
 
         Errors are raised as SqlError, with their position in the script. See `App.sql` for the arguments.
         """
-        result, start, first_step = None, 0, next_step_number()
+        result = None
+        start = 0
+        first_step = next_step_number()
         try:
             for statement in parse_script(text):
                 if result is not None:
                     raise SqlError(f"only the last statement can be a query; {_AS_VIEW}")
-                start, self._warnings = statement.start, []
+                start = statement.start
+                self._warnings = []
                 result = self._add(statement, name, is_file=bool(file))
                 for warning, category in self._warnings:
                     message = str(located(warning, text, file, start)).partition("\n")[0]
@@ -120,7 +123,8 @@ class SqlProgram:
         self._reordered, self._views, self._topics = {}, [], WrittenTopics()
         self.view_forms.views = {}
         outdated = {step for _, step in steps(roots) if step.number in self._step_numbers}
-        queries, self._queries = self._queries, []
+        queries = self._queries
+        self._queries = []
         for query in queries:
             first_step = next_step_number()
             if isinstance(query, CreateView):

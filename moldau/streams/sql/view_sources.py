@@ -20,7 +20,9 @@ class ViewSource:
     def __init__(self, relation: Relation, fields: Mapping[str, str], types: Mapping[str, DuckDBPyType]) -> None:
         self.columns = {name: types[field] for name, field in fields.items()}
         self.hidden_columns: dict[str, DuckDBPyType] = {}
-        self._relation, self._fields, self._types = relation, fields, types
+        self._relation = relation
+        self._fields = fields
+        self._types = types
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
         """Select the needed columns and the view's key, under the field names of the reading query."""

@@ -96,7 +96,8 @@ class CapturedRows:
                 return None
         # Find the row that each change replaces: the previous change of its key in this batch, or else the stored row.
         # `earlier` holds indexes into the concatenation of the stored rows and the changes.
-        order, earlier = sort_order(numbers), numbers.copy()
+        order = sort_order(numbers)
+        earlier = numbers.copy()
         is_repeat = numbers[order[1:]] == numbers[order[:-1]]
         earlier[order[1:][is_repeat]] = len(firsts) + order[:-1][is_repeat]
         old_heads, old_rows = captured_format.decode_columns(stored)
@@ -158,7 +159,9 @@ class CapturedRows:
 
     def _change(self, key: bytes, change: RowChange, metadata: bytes) -> None:
         """Apply an insert, update or delete. Values that an update omits are taken from the stored row."""
-        origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
+        origin = change.origin
+        row = change.row
+        stored = self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
         if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
             return  # Ignore a late event from the key's old partition. Keys move when partitions are added.
@@ -172,7 +175,8 @@ class CapturedRows:
                 self._skip(key, change.unchanged)
                 raise
         row = None if row is None else metadata + row
-        old_row, new = None if old is None else old.row, None if row is None else StoredRow(origin, row)
+        old_row = None if old is None else old.row
+        new = None if row is None else StoredRow(origin, row)
         if new is not None or old is not None:
             self._store.put_or_delete(ROW_PREFIX + key, None if new is None else captured_format.encode(new))
         if row != old_row:

@@ -53,7 +53,9 @@ class ClosedWindows:
         cursor: ClosingCursor | None,
     ) -> None:
         """Restore the status of the closed windows: final, still correctable, or expired."""
-        self.final_before, self.expired, self.cursor = final_before, expired, cursor
+        self.final_before = final_before
+        self.expired = expired
+        self.cursor = cursor
         for window in sorted(revisable, key=lambda window: (revisable[window].closed_ms, window)):
             self.put(window, revisable[window])
 

@@ -158,7 +158,9 @@ class DiskStore:
     def close(self) -> None:
         """Close the database and delete its files."""
         with self._closing:
-            db, self._db, self._cursor = self._db, None, None
+            db = self._db
+            self._db = None
+            self._cursor = None
         if db is not None:
             with suppress(Exception):  # Closing can fail on a full disk. Ignore that, as the files are deleted anyway.
                 db.close()

@@ -148,7 +148,8 @@ class ExactTypes:
         """Rebuild a value from the class name and contents that `_tagged` returned."""
         if not isinstance(tagged, list):
             return tagged
-        cls, contents = self._class(tagged[0]), tagged[1]
+        cls = self._class(tagged[0])
+        contents = tagged[1]
         if cls in _SCALARS:
             return _SCALARS[cls][1](contents)
         if cls in _COLLECTIONS or cls is deque:
@@ -164,7 +165,8 @@ class ExactTypes:
 
     def _declare(self, annotation: Any) -> None:
         """Register the record classes and enums within a type annotation, so that they can be found by name."""
-        cls, inner = get_origin(annotation) or annotation, list(get_args(annotation))
+        cls = get_origin(annotation) or annotation
+        inner = list(get_args(annotation))
         if _is_user_class(cls) and cls.__qualname__ not in self._classes:
             self._classes[cls.__qualname__] = cls
             with suppress(NameError, TypeError):  # Skip unresolvable hints. Their classes are looked up by module.

@@ -18,7 +18,8 @@ import msgspec
 
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, prefix_end
 
-VISIBLE, _HIDDEN = b"r", b"h"
+VISIBLE = b"r"
+_HIDDEN = b"h"
 
 _decode = msgspec.msgpack.Decoder(tuple[bytes, bytes, bool]).decode
 

@@ -31,8 +31,12 @@ from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
 _PAGE_ENTRIES = 10_000
-_VALUE, _AFTER_VALUES = b"k", b"l"
-_PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
+_VALUE = b"k"
+_AFTER_VALUES = b"l"
+_PIECE = b"p"
+_EXPIRY = b"e"
+_DUE = b"x"
+_MARKER = b"m"
 
 
 class KeyedView:
@@ -99,7 +103,9 @@ class KeyedStore:
         keys = list(map(add, repeat(_VALUE + prefix), keys))
         if not self._is_plain or max(map(len, filter(None, values)), default=0) >= PIECE_BYTES:
             expiries = self._map.get_many([_EXPIRY + key[1:] for key in keys])
-            rows, keys, values = zip(keys, values, self._map.get_many(keys), expiries, strict=True), [], []
+            rows = zip(keys, values, self._map.get_many(keys), expiries, strict=True)
+            keys = []
+            values = []
             for key, value, old, expiry in rows:
                 if expiry or max(len(value or b""), len(old or b"")) >= PIECE_BYTES:
                     self.put_or_delete(key[1:], value)

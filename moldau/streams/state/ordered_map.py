@@ -130,7 +130,8 @@ class OrderedMap:
         """Yield the entries with `start <= key < stop` in order. The iterator must not outlive the transaction."""
         if self._sorted is None:
             self._sorted = SortedKeys(key for key, value in self._values.items() if value is not None)
-        read, get = self._sorted.last if reverse else self._sorted.first, self._values.get
+        read = self._sorted.last if reverse else self._sorted.first
+        get = self._values.get
         most = _FIRST_READ
         while True:
             keys = read(start, stop, most)
@@ -179,10 +180,12 @@ class OrderedMap:
         with self.lock:
             if self._taken:
                 self._publish()
-            self._taken, self._before = self._before, {}
+            self._taken = self._before
+            self._before = {}
         keys: list[bytes] = []
         values: list[bytes | None] = []
-        get, grown = self._values.get, 0
+        get = self._values.get
+        grown = 0
         for key, old in self._taken.items():
             new = get(key, _ABSENT)
             if new == old:
@@ -210,7 +213,8 @@ class OrderedMap:
 
     def _publish(self) -> None:
         """Make the changes from the last `take_changes` visible to queries. The caller must hold the lock."""
-        taken, self._taken = self._taken, {}
+        taken = self._taken
+        self._taken = {}
         if self._queried is None and not self._missed:
             return
         changes = [
@@ -294,7 +298,8 @@ class OrderedMap:
         """Apply committed changes, and spill if the budget is exceeded."""
         self._sorted = None
         self._drop_query_index()
-        values, grown = self._values, 0
+        values = self._values
+        grown = 0
         for key, value in records:
             if key is None:
                 continue
@@ -344,7 +349,9 @@ class OrderedMap:
         if self._budget is not None:
             self._budget.remove(self)
         with self.lock:
-            self._before, self._taken, self._disk = {}, {}, None
+            self._before = {}
+            self._taken = {}
+            self._disk = None
             self.get = self._values.get
             self._clear()
 
@@ -360,7 +367,8 @@ class OrderedMap:
 
 def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
     """Yield store entries as key-value frames of bounded size, for a snapshot."""
-    keys, cells = iter(values), iter(values.values())
+    keys = iter(values)
+    cells = iter(values.values())
     while page := list(islice(cells, SNAPSHOT_ROWS)):
         rows = max(1, _SNAPSHOT_BYTES // max(map(len, filter(None, page)), default=1))
         for start in range(0, len(page), rows):

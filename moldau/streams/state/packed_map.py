@@ -214,7 +214,8 @@ class PackedMap:
     def prepare_ranges(self) -> list[pl.Series]:
         """Sort the keys that were added since the last call, without blocking commits. Return all sorted runs."""
         with self.lock:
-            index, count = self._index, self._table.count
+            index = self._index
+            count = self._table.count
             added = self._table.earliest(index[1])
             keys = self._table.keys(added).to_column()
         runs = index[0].copy()
@@ -235,7 +236,8 @@ class PackedMap:
                 self._report_change()
             return list(changes), list(changes.values())
         self._pack()
-        table, start = self._table, self._taken
+        table = self._table
+        start = self._taken
         self._taken = table.count
         self._report_change()
         if table.count - start < COLUMN_MIN:

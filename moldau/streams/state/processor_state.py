@@ -46,7 +46,8 @@ _Paths = Counter[tuple[tuple[str, ...], bool]]
 
 NEVER = 1 << 62
 EVENT_TIMERS, WALL_TIMERS, EXPIRIES = _INDEXES = b"t", b"w", b"x"
-_STATE, _AFTER_STATES = b"s", b"t"
+_STATE = b"s"
+_AFTER_STATES = b"t"
 # Marks a state that is stored with a patch, which restores its exact Python types. No msgpack value starts with this
 # byte.
 _PATCHED = b"\xc1"
@@ -180,7 +181,8 @@ class ProcessorStates:
 
         "*" stands for the items of a list or dict. Raise InvalidState if a state cannot be read.
         """
-        paths, declared = set(), self._plain_types.declared_fields
+        paths = set()
+        declared = self._plain_types.declared_fields
         for key, data in self._store.range(_STATE, _AFTER_STATES):
             try:
                 lost = self._migrated(data)[1]
@@ -213,7 +215,8 @@ class ProcessorStates:
                 lost = stored - self._paths(read())
             if any(fnmatchcase(".".join(path), pattern) for path, _ in lost):
                 plain.state = _migration_result(pattern, function, plain.state)
-                read, stored = partial(self._converted, plain), self._paths(plain)
+                read = partial(self._converted, plain)
+                stored = self._paths(plain)
         return (entry := read()), stored - self._paths(entry)
 
     def _converted(self, plain: KeyState[Any]) -> KeyState[Any]:

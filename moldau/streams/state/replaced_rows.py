@@ -25,7 +25,8 @@ Version = tuple[int, bytes | None]
 
 _AFTER_TIMES = b"\xff" * 9
 _BEFORE_TIMES = -(1 << 62)
-_DELETED, _PRESENT = b"\0", b"\1"
+_DELETED = b"\0"
+_PRESENT = b"\1"
 
 
 class RowHistory:
@@ -39,16 +40,21 @@ class RowHistory:
     def __init__(self, store: KeyedStore, prefix: bytes = b"", *, is_backdated: bool = True) -> None:
         self._store = store
         self._is_backdated = is_backdated
-        self._latest, self._earlier, self._order = prefix + b"l", prefix + b"h", prefix + b"x"
-        self._count, self._pruned = prefix + b"n", prefix + b"p"
-        self._deleted, self._deleted_count = prefix + b"d", prefix + b"e"
+        self._latest = prefix + b"l"
+        self._earlier = prefix + b"h"
+        self._order = prefix + b"x"
+        self._count = prefix + b"n"
+        self._pruned = prefix + b"p"
+        self._deleted = prefix + b"d"
+        self._deleted_count = prefix + b"e"
         self._deletions = int(store.get(self._deleted_count) or 0)
         self.pruned_until = int(store.get(self._pruned) or _BEFORE_TIMES)  # the history is complete from this time on
         self.prunable = int(store.get(self._count) or 0)  # the number of replaced versions that are not pruned yet
 
     def put(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version, or replace the one with the same time. None for `value` is a deletion."""
-        at, data = time_key(time), _DELETED if value is None else _PRESENT + value
+        at = time_key(time)
+        data = _DELETED if value is None else _PRESENT + value
         latest = self._store.get(self._latest + key)
         if latest is not None:
             known = latest[:8]
@@ -135,7 +141,8 @@ class RowHistory:
 
     def forget(self, key: bytes, time: int) -> None:
         """Remove a version, if it exists."""
-        at, latest = time_key(time), self._store.get(self._latest + key)
+        at = time_key(time)
+        latest = self._store.get(self._latest + key)
         if latest is None or latest[:8] != at:
             self._forget_earlier(key, at)
             return
@@ -166,13 +173,13 @@ class RowHistory:
 
         Return the key, time and replacement time of each removed version.
         """
-        pruned, pruned_until = (
-            self._prune_deletions(min(most, self.prunable + self._deletions - kept)),
-            self.pruned_until,
-        )
+        pruned = self._prune_deletions(min(most, self.prunable + self._deletions - kept))
+        pruned_until = self.pruned_until
         for entry, _ in islice(self._store.range(self._order, prefix_end(self._order)), most) if self.prunable else ():
             entry = entry[len(self._order) :]
-            replaced, time, key = key_time(entry), key_time(entry[8:]), entry[16:]
+            replaced = key_time(entry)
+            time = key_time(entry[8:])
+            key = entry[16:]
             if replaced >= before and self.prunable <= kept:
                 break
             # Remove a deletion together with the key's earlier versions, or one of them would become the current row

@@ -26,11 +26,14 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages, has_row, page_length, page_rows
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
-PAGE_BYTES, PAGE_ROWS = 1024, 2
+PAGE_BYTES = 1024
+PAGE_ROWS = 2
 PAGES_MAX = 1 << 15  # how many pages are decoded at once
 FEW_ROWS = 192  # Fewer changes or keys than this are faster one by one.
 UNLIMITED = 1 << 62
-_BITS, _PARTS, _DEPTH_MAX = 3, 8, 10
+_BITS = 3
+_PARTS = 8
+_DEPTH_MAX = 10
 
 
 class Changes(NamedTuple):
@@ -123,7 +126,8 @@ class RowIndex:
         `at` has the indexes into `keys`. `bits` and `depth` identify each key's page.
         """
         for start in range(0, len(at), PAGES_MAX):
-            owners, suffixes = at[start : start + PAGES_MAX], bits[start : start + PAGES_MAX]
+            owners = at[start : start + PAGES_MAX]
+            suffixes = bits[start : start + PAGES_MAX]
             _, numbers, stored = self._pages(_names(taken(keys, owners), suffixes, depth), depth)
             pages = unpack(stored := stored.taken(numbers), 1)
             if len(pages.items):
@@ -153,14 +157,16 @@ class RowIndex:
 
     def _apply_singly(self, changes: Changes) -> Numbers:
         """Do the same as `apply`, row by row. A change that splits a page or empties a part is left to `_apply`."""
-        counts, remaining = [], []
+        counts = []
+        remaining = []
         keys = changes.keys.to_list()
         names = [self._prefixes[0] + key for key in dict.fromkeys(keys)]
         pages = dict(zip(names, self._store.get_many(names), strict=True))
         edited: dict[bytes, bytes | None] = {}
         rows = zip(keys, changes.rows.to_list(), changes.counts.tolist(), strict=True)
         for at, (key, row, added) in enumerate(rows):
-            depth, name = 0, self._prefixes[0] + key
+            depth = 0
+            name = self._prefixes[0] + key
             while (stored := pages[name] if name in pages else self._store.get(name)) == b"":
                 depth += 1
                 name = self._page_name(key, row, depth)

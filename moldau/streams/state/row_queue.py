@@ -22,7 +22,8 @@ from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_
 from moldau.streams.state.keyed_store import KeyedStore, time_key
 from moldau.streams.state.time_progress import TimeProgress
 
-_POSITION, _CHUNK = b"Q", b"q"
+_POSITION = b"Q"
+_CHUNK = b"q"
 _DIPS_MAX = 64
 PEEK_BYTES = 32 << 20
 
@@ -134,7 +135,8 @@ class RowQueue:
             frames.popleft()
             if is_stored:
                 self._store.delete(self._key(at.first_chunk))
-                at.first_chunk, at.skipped = at.first_chunk + 1, 0
+                at.first_chunk = at.first_chunk + 1
+                at.skipped = 0
         if len(self):
             at.first_time = max(at.first_time, self.peek(1)[STREAM_TIME][0])
 

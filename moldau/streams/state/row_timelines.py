@@ -16,7 +16,8 @@ import msgspec
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.replaced_rows import RowHistory, Version
 
-BEGINNING, FOREVER = 0, 1 << 62
+BEGINNING = 0
+FOREVER = 1 << 62
 
 _PREFIX = b"v"
 _time = itemgetter(0)
@@ -87,7 +88,8 @@ def spans_between(versions: Sequence[Version], start: int, end: int) -> Iterator
     while start < end:
         stop = min(end, versions[index][0]) if index < len(versions) else end
         yield start, stop, versions[index - 1][1] if index else None
-        start, index = stop, index + 1
+        start = stop
+        index = index + 1
 
 
 def differences(old: Sequence[Version], new: Sequence[Version]) -> list[SpanChange]:
@@ -102,7 +104,8 @@ def differences(old: Sequence[Version], new: Sequence[Version]) -> list[SpanChan
 
 def _assign(versions: list[Version], span: Span) -> None:
     """Apply a span to a list of versions in place, omitting versions that equal their predecessor."""
-    first, after = bisect_left(versions, span.start, key=_time), bisect_right(versions, span.end, key=_time)
+    first = bisect_left(versions, span.start, key=_time)
+    after = bisect_right(versions, span.end, key=_time)
     changed = [(start, _with_value(owners, span)) for start, _, owners in spans_between(versions, span.start, span.end)]
     if span.end < FOREVER:
         changed.append((span.end, versions[after - 1][1] if after else None))

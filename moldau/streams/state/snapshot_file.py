@@ -33,7 +33,8 @@ from moldau.core.base.files import Buffer, Files, reading, write_all
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.state_dir import TEMPORARY
 
-_MAGIC, _SPILLED_MAGIC = b"MOLDSNP1", b"MOLDSNP2"
+_MAGIC = b"MOLDSNP1"
+_SPILLED_MAGIC = b"MOLDSNP2"
 _BLOCK = struct.Struct(">QI")
 _BLOCK_BYTES = 2 << 20  # The approximate size of a block. It limits the memory that is needed to write a snapshot.
 
@@ -150,7 +151,8 @@ def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
             gathered += size
         if gathered > _BLOCK_BYTES:
             yield pl.concat(small)
-            small, gathered = [], 0
+            small = []
+            gathered = 0
     if small:
         yield pl.concat(small)
 

@@ -210,7 +210,8 @@ class StateSnapshotManager:
         Compaction eventually removes tombstones from the changelog. If a snapshot is older than those tombstones, a
         restore from it would miss the deletions, and bring the deleted keys back.
         """
-        age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
+        age_ms = self._now_ms() - header.taken_ms
+        kept_ms = self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # Allow only half the retention time, in case the brokers' clocks differ.
             return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
         return ""
@@ -245,7 +246,8 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
 
     A changelog that was restored from a backup keeps its topic id, but may get different records at the same offsets.
     """
-    place, offset = (header.topic, header.partition), header.offset - 1
+    place = (header.topic, header.partition)
+    offset = header.offset - 1
     record = fingerprints({place: offset}).get(place) if header.last_record else None
     epoch_end = None if record or header.epoch == NO_EPOCH else extent.epoch_end(header.epoch)
     position = ReaderPosition(header.offset, epoch=header.epoch, fingerprint=header.last_record)

@@ -39,7 +39,8 @@ class SortedKeys:
         keys: list[bytes] = []
         for at in range(bisect_left(self._lasts, start), len(self._buckets)):
             bucket = self._buckets[at]
-            low, high = bisect_left(bucket, start), bisect_left(bucket, stop)
+            low = bisect_left(bucket, start)
+            high = bisect_left(bucket, stop)
             keys += bucket[low : min(high, low + most - len(keys))]
             if high < len(bucket) or len(keys) == most:
                 break
@@ -52,7 +53,8 @@ class SortedKeys:
         keys: list[bytes] = []
         for at in range(min(bisect_left(self._lasts, stop), len(self._buckets) - 1), -1, -1):
             bucket = self._buckets[at]
-            low, high = bisect_left(bucket, start), bisect_left(bucket, stop)
+            low = bisect_left(bucket, start)
+            high = bisect_left(bucket, stop)
             keys += reversed(bucket[max(low, high - most + len(keys)) : high])
             if low or len(keys) == most:
                 break
@@ -60,7 +62,9 @@ class SortedKeys:
 
     def _sort(self) -> None:
         """Sort the newly added keys, and merge them into their buckets."""
-        keys, buckets, lasts = sorted(self._unsorted), self._buckets, self._lasts
+        keys = sorted(self._unsorted)
+        buckets = self._buckets
+        lasts = self._lasts
         self._unsorted.clear()
         if not buckets:
             buckets.append([])

@@ -91,7 +91,8 @@ class SortedRows:
 
     def __init__(self, store: KeyedStore, prefix: bytes, cache: ChunkCache) -> None:
         self._store = store
-        self._infos, self._rows = prefix + b"d", prefix + b"r"
+        self._infos = prefix + b"d"
+        self._rows = prefix + b"r"
         self._cache = cache
         stored = store.range(self._infos, prefix_end(self._infos))
         self.chunks = {key_time(key[len(self._infos) :]): _decode_info(value) for key, value in stored}
@@ -143,7 +144,9 @@ class SortedRows:
     def remove(self, frame: pl.DataFrame) -> pl.DataFrame | None:
         """Remove the stored rows that match `frame` by code, time and sequence. Return them, or None if none match."""
         frame = in_order(frame.select(CODE, TIME, SEQUENCE))
-        times, sequences, removed = frame[TIME].to_numpy(), frame[SEQUENCE].to_numpy(), []
+        times = frame[TIME].to_numpy()
+        sequences = frame[SEQUENCE].to_numpy()
+        removed = []
         for number, _, _ in list(self._hits(frame[CODE].to_numpy(), times, times)):
             info = self.chunks[number]
             rows = self._frame(number)[info.taken :]
@@ -199,9 +202,11 @@ class SortedRows:
             if info.last_time >= first and info.first_time <= last
         ]
         numbers, lowest, highest = np.asarray(near, np.int64).reshape(-1, 3).T
-        starts, stops = np.searchsorted(codes, lowest), np.searchsorted(codes, highest, "right")
+        starts = np.searchsorted(codes, lowest)
+        stops = np.searchsorted(codes, highest, "right")
         for at in np.flatnonzero(starts < stops).tolist():
-            number, part = int(numbers[at]), slice(starts[at], stops[at])
+            number = int(numbers[at])
+            part = slice(starts[at], stops[at])
             asked, rows = _matches(*self._index(number), codes[part], earliest[part], latest[part])
             if len(rows):
                 yield number, asked + starts[at], rows
@@ -226,7 +231,8 @@ class SortedRows:
             return self._unwritten[number]
         key = self._rows + time_key(number)
         if (frame := self._cache.get(key)) is None:
-            data, count = self._data(number), self.chunks[number].rows
+            data = self._data(number)
+            count = self.chunks[number].rows
             both = np.frombuffer(data[: 16 * count], "<i8")
             frame = frame_from_bytes(data[16 * count :])
             frame = frame.hstack([pl.Series(CODE, both[:count]), pl.Series(TIME, both[count:])])
@@ -250,8 +256,11 @@ class SortedRows:
             self._write(frame[: frame.height // 2], level)
             self._write(frame[frame.height // 2 :], level)
             return
-        number, self._next = self._next, self._next + 1
-        size, codes, times = int(frame.estimated_size()), frame[CODE].to_numpy(), frame[TIME].to_numpy()
+        number = self._next
+        self._next = self._next + 1
+        size = int(frame.estimated_size())
+        codes = frame[CODE].to_numpy()
+        times = frame[TIME].to_numpy()
         self.chunks[number] = ChunkInfo(
             frame.height, size, int(codes[0]), int(codes[-1]), int(times.min()), int(times.max()), level
         )
@@ -329,7 +338,8 @@ def _matches(
     """
     starts = np.searchsorted(codes, wanted)
     asked = np.flatnonzero(codes.take(starts, mode="clip") == wanted)
-    starts, stops = starts[asked], np.searchsorted(codes, wanted[asked], "right")
+    starts = starts[asked]
+    stops = np.searchsorted(codes, wanted[asked], "right")
     # If many rows have the same code, first narrow each range by time, so that fewer rows have to be listed.
     if (stops - starts).sum() > 4 * len(asked) + len(codes):
         starts = _bisected(times, earliest[asked], starts, stops)
@@ -347,5 +357,6 @@ def _bisected(times: Numbers, wanted: Numbers, starts: Numbers, stops: Numbers) 
     for _ in range(int((stops - starts).max()).bit_length()):
         middles = (starts + stops) >> 1
         is_after = (times.take(middles, mode="clip") < wanted) & (starts < stops)
-        starts, stops = np.where(is_after, middles + 1, starts), np.where(is_after, stops, middles)
+        starts = np.where(is_after, middles + 1, starts)
+        stops = np.where(is_after, stops, middles)
     return starts

@@ -23,7 +23,8 @@ _TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed proc
 
 _SUFFIX = ".snapshot"
 _SPILLED = ".spilled"
-_SPILL_PREFIX, _SPILL = "moldau-", ".spill"
+_SPILL_PREFIX = "moldau-"
+_SPILL = ".spill"
 TEMPORARY = ".tmp"
 PROCESS = ".process"  # a process's identity file
 

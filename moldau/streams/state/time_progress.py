@@ -35,5 +35,6 @@ def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
     """Combine the progress of several partitions. An idle partition keeps no window open."""
     active = [time.closing for time in sources if not time.idle]
     closing = min(active) if active else max(time.closing for time in sources)
-    ended, read_ms = all(time.ended for time in sources), min(time.read_ms for time in sources)
+    ended = all(time.ended for time in sources)
+    read_ms = min(time.read_ms for time in sources)
     return TimeProgress(min(time.shown for time in sources), closing, not active, ended, read_ms)

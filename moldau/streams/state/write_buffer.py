@@ -24,8 +24,10 @@ class WriteBuffer:
 
     def take(self) -> Writes:
         """Return the new writes for the changelog. The writes of the previous call must be committed."""
-        self.taken, self.new = self.new, {}
-        committed, grown = self.committed, 0
+        self.taken = self.new
+        self.new = {}
+        committed = self.committed
+        grown = 0
         for key, value in self.taken.items():
             grown += len(value or b"")
             grown += -len(committed[key] or b"") if key in committed else _ENTRY_BYTES + len(key)

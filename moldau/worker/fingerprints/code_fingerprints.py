@@ -168,7 +168,8 @@ class _Description:
 
     def used(self, used: UsedValue) -> str:
         """Return the fingerprint text of a value. A value that varies between runs gets a placeholder."""
-        value, traits = used.value, self.setup.traits(used)
+        value = used.value
+        traits = self.setup.traits(used)
         if _is_proxy(value) and Trait.REASSIGNED not in traits:
             return _NOT_LOGIC
         if _varies(value, traits):
@@ -218,7 +219,8 @@ class _Description:
 
     def _function(self, used: UsedValue, label: str) -> str:
         """Describe a user's function, and register its parameter names and attributes."""
-        function, code = used.value, used.value.__code__
+        function = used.value
+        code = used.value.__code__
         names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
         if len(names) > 1 and function is not self.step_function:
             self._parameters += [(f"{label}({position})", name) for position, name in enumerate(names)]
@@ -294,7 +296,8 @@ class _Description:
             return self._reference(annotation, lambda _: self.value(resolved(annotation)))
         if isinstance(annotation, typing.ForwardRef):
             return ascii(annotation.__forward_arg__)
-        origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+        origin = typing.get_origin(annotation)
+        arguments = typing.get_args(annotation)
         if origin is None or origin is annotation:
             return None
         if origin is typing.Annotated:
@@ -313,20 +316,21 @@ class _Description:
         if Trait.LOCATED in self.setup.traits(used):
             used = UsedValue(_without_locations(value), used.holders)
         if isinstance(value, Mapping):
-            kind, parts = "dict", self._entries(used)
+            kind = "dict"
+            parts = self._entries(used)
         elif isinstance(value, set | frozenset) or Trait.FROM_SET in self.setup.traits(used):
-            kind, parts = "set", self._unordered(used.value)
+            kind = "set"
+            parts = self._unordered(used.value)
         else:
-            kind, parts = (
-                "",
-                [ascii(part) if type(part) in (int, str) else self.used(used.element(part)) for part in used.value],
-            )
+            kind = ""
+            parts = [ascii(part) if type(part) in (int, str) else self.used(used.element(part)) for part in used.value]
         self._open_collections.remove(id(value))
         return f"{kind}[{','.join(parts)}]"
 
     def _entries(self, used: UsedValue) -> list[str]:
         """Describe a mapping's entries. They are sorted, unless the mapping was written as a dict literal."""
-        entries, traits = dict(used.value), self.setup.traits(used)
+        entries = dict(used.value)
+        traits = self.setup.traits(used)
         is_ordered = Trait.LITERAL_DICT in traits and Trait.FROM_SET not in traits
         parts = []
         if isinstance(used.value, defaultdict) and (factory := used.value.default_factory) is not None:
@@ -351,7 +355,8 @@ class _Description:
             self._defer(label, members)
             return f"class{self.value([base for base in cls.__mro__ if base.__module__ == 'builtins'])}"
         self._defer(label, [(name, member) for name, member in members if is_hook(name) or not _is_special(name)])
-        owner, fields = used.with_classes(self._user_classes(cls)), field_options(cls)
+        owner = used.with_classes(self._user_classes(cls))
+        fields = field_options(cls)
         for name, options in fields.items():
             default = owner.member(name, options.get("default"))
             if default.value and _varies(
@@ -378,7 +383,8 @@ class _Description:
 
     def _instance_members(self, used: UsedValue) -> list[tuple[str, UsedValue]]:
         """Return an object's attributes for its fingerprint, without special names and cached properties."""
-        value, cls = used.value, used.value.__class__
+        value = used.value
+        cls = used.value.__class__
         owner = used.with_classes(self._user_classes(cls))
         names = attribute_names(value) | {field.name for field in declared_fields(cls) or ()}
         return [
@@ -395,7 +401,8 @@ class _Description:
         """
         cls = used.value if isinstance(used.value, type) else used.value.__class__
         classes = self._user_classes(cls)
-        owner, fields = used.with_classes(classes), {field.name for field in declared_fields(cls) or ()}
+        owner = used.with_classes(classes)
+        fields = {field.name for field in declared_fields(cls) or ()}
         members = [
             (_unmangled(name), owner.member(_unmangled(name), member))
             for base in classes
@@ -438,7 +445,8 @@ class _Description:
         These are special methods, hooks, and all members whose names appear in the code. If the code calls `getattr` or
         the like, it may use any member.
         """
-        members, self._members = self._members, []
+        members = self._members
+        self._members = []
         for label, name, member in members:
             is_implied = self._uses_getattr or _is_special(name) or is_hook(name)
             if name in self.attributes or (is_implied and name != _SUBCLASSES):
@@ -517,7 +525,8 @@ def _default_entry(factory: Callable[[], object]) -> object:
 
 def _is_built_in(namespace: dict[str, Any]) -> bool:
     """Return whether a module belongs to Python or Moldau. A user's module may have a standard module's name."""
-    package, path = _package(namespace.get("__name__")), namespace.get("__file__") or ""
+    package = _package(namespace.get("__name__"))
+    path = namespace.get("__file__") or ""
     is_standard = package in sys.stdlib_module_names and (
         path.startswith(_STANDARD_LIBRARY) or not path.endswith(".py")
     )

@@ -137,7 +137,8 @@ def _bytecode(function: FunctionType, code: CodeType, describer: Describer) -> s
     describer.attributes.update(code.co_names)
     parts = []
     for instruction in dis.get_instructions(code):
-        name, operand = instruction.opname, instruction.argval
+        name = instruction.opname
+        operand = instruction.argval
         if isinstance(operand, CodeType):
             text = _bytecode(function, operand, describer)
         elif name == "LOAD_GLOBAL" or (name == "LOAD_DEREF" and operand in function.__code__.co_freevars):
@@ -154,7 +155,9 @@ class _Writer:
     """Writes a function's syntax tree as canonical text."""
 
     def __init__(self, function: FunctionType, file: SourceFile, root: ast.AST, describer: Describer) -> None:
-        self._function, self._file, self._describer = function, file, describer
+        self._function = function
+        self._file = file
+        self._describer = describer
         self._outer_scopes = set(file.scopes(root))
         self._locals: dict[Variable, int] = {}
 
@@ -203,7 +206,8 @@ class _Writer:
         If the key has literal parts, as in `f"on_{kind}"`, all matching global names are included. If the key could be
         anything, the module's functions that are never called by name are included.
         """
-        file, namespace = self._file, self._function.__globals__
+        file = self._file
+        namespace = self._function.__globals__
         match file.parents[call], file.parents[file.parents[call]]:
             case (ast.Subscript(slice=key, ctx=ast.Load()), _) | (ast.Attribute(attr="get"), ast.Call(args=[key, *_])):
                 pattern = _name_pattern(key)

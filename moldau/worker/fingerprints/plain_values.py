@@ -76,7 +76,8 @@ def _contents(value: Any) -> tuple[Any, ...] | None:
         case RawConfigParser():
             return (dict(value),)
         case SectionProxy():  # omit environment variables, which are often passed as the parser's defaults
-            options, defaults = value.parser.items(value.name, raw=True), value.parser.defaults()
+            options = value.parser.items(value.name, raw=True)
+            defaults = value.parser.defaults()
             inherited = {name.lower() for name in os.environ}
             return ({name: text for name, text in options if name not in defaults or name.lower() not in inherited},)
         case UserDict() | UserList() | UserString() if type(value).__module__ == "collections":

@@ -28,7 +28,8 @@ class SetupCode:
 
     def __init__(self, running: set[ast.AST], is_users: Callable[[dict[str, Any]], bool]) -> None:
         self.assumed: set[ast.AST] = set()  # the functions that were assumed to be setup code
-        self._running, self._is_users = running, is_users
+        self._running = running
+        self._is_users = is_users
         self._traits: dict[Holder, Trait] = {}
         self._importers: dict[SourceFile, list[_Module]] = {}
 
@@ -75,7 +76,8 @@ class SetupCode:
         callers[block] = Trait.NONE
         if block.name in _CLASS_HOOKS:
             return True
-        owner, uses = file.block(block), self._uses(module, block)
+        owner = file.block(block)
+        uses = self._uses(module, block)
         if isinstance(owner, ast.ClassDef) and not (uses and file.outside_bases(owner) <= _PASSIVE_BASES):
             return False  # Python or a base class may call this method at any time
         for user, use in uses:
@@ -95,7 +97,8 @@ class SetupCode:
         The search covers the function's module, and the user's modules that import it.
         """
         file = module[0]
-        owner, name = file.block(function), function.name
+        owner = file.block(function)
+        name = function.name
         if isinstance(owner, ast.ClassDef):
             name = owner.name if name in CONSTRUCTORS else name
             uses = file.uses(name)

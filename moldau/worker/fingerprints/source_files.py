@@ -192,7 +192,8 @@ class SourceFile:
 
     def _origins(self, node: ast.AST, seen: set[Variable]) -> Trait:
         """Return flags for what an expression depends on, such as the clock. Follow the variables that it reads."""
-        traits, called = Trait.NONE, last_name(node.func) if isinstance(node, ast.Call) else None
+        traits = Trait.NONE
+        called = last_name(node.func) if isinstance(node, ast.Call) else None
         if called in _PER_PROCESS_CALLS or (called in _CLOCKS_WITHOUT_ARGUMENTS and _has_no_arguments(node)):
             traits |= Trait.PER_PROCESS
         if called in ("id", "hash") and isinstance(getattr(node, "func", None), ast.Name):
@@ -293,7 +294,8 @@ class SourceFile:
 
     def _read_change(self, node: ast.AST) -> None:
         """Record whether a node reassigns a variable or mutates a container."""
-        is_written, parent = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del), self.parents[node]
+        is_written = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)
+        parent = self.parents[node]
         if isinstance(node, ast.Subscript) and is_written:
             self._mutate(node.value, node, set())
             if member_name(node) is None and isinstance(parent, ast.Assign):
@@ -369,7 +371,8 @@ class SourceFile:
                 return Variable(outer, ())
             return Variable(self._classes[node.id], ()) if node.id in self._classes else variable
         if isinstance(node, ast.Attribute | ast.Subscript):
-            owner, name = self._variable(node.value), member_name(node)
+            owner = self._variable(node.value)
+            name = member_name(node)
             return None if owner is None or name is None else owner.member(name)
         return None
 
@@ -456,7 +459,8 @@ def _has_instructions(node: FunctionNode, code: CodeType) -> bool:
 
 def _instructions_in(body: Any, code: CodeType) -> int:
     """Count the instructions of `code` whose source positions lie within the node `body`."""
-    start, end = (body.lineno, body.col_offset), (body.end_lineno, body.end_col_offset)
+    start = (body.lineno, body.col_offset)
+    end = (body.end_lineno, body.end_col_offset)
     return sum(
         column is not None and start <= (line, column) and (end_line, end_column) <= end
         for line, end_line, column, end_column in code.co_positions()

@@ -108,7 +108,8 @@ def _declared_options(cls: Any) -> dict[str, dict[str, Any]]:
     if issubclass(cls, msgspec.Struct):
         # Read the struct's attributes directly, because `msgspec.structs.fields` fails if an annotation cannot be
         # resolved.
-        names, defaults = cls.__struct_fields__, cls.__struct_defaults__
+        names = cls.__struct_fields__
+        defaults = cls.__struct_defaults__
         options = {name: {"key": key} for name, key in zip(names, cls.__struct_encode_fields__, strict=True)}
         for name, default in zip(reversed(names), reversed(defaults), strict=False):
             options[name].update(_default(default))

@@ -225,7 +225,8 @@ def test_an_offset_after_the_end_restarts_at_the_first_dead_letter(moldau, queue
 
 @pytest.mark.parametrize("offset_survives", [False, True])
 def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, offset_survives):
-    cluster, progress_group = Admin(Connection.build(moldau.bootstrap, "")), f"{queue.group}-moldau-retry"
+    cluster = Admin(Connection.build(moldau.bootstrap, ""))
+    progress_group = f"{queue.group}-moldau-retry"
     key = (queue.letters, 0)
     write_letters(moldau, queue.letters, queue.group, queue.topic.name, "ab")
     moldau(f"group retry {queue.group}")
@@ -244,7 +245,8 @@ def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, off
     ("new", "was_reset"), [("xyz", False), ("xyz", True), pytest.param("x", False, marks=pytest.mark.prove)]
 )
 def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, new, was_reset):
-    data, replica = tmp_path / "data", tmp_path / "replica"
+    data = tmp_path / "data"
+    replica = tmp_path / "replica"
     retry = "group retry workers --from dlq.jobs"
     with share_broker(data, QUICK) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)

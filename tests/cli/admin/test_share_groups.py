@@ -26,7 +26,8 @@ from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.simple_requests import new_topic
 
-ACCEPT, REJECT = 1, 3
+ACCEPT = 1
+REJECT = 3
 QUICK = {"group.share.heartbeat.interval.ms": "100", "group.share.min.heartbeat.interval.ms": "100"}
 TOPIC = '[topics."dlq.mail".config]\n"errors.deadletterqueue.group.enable" = true\n'
 GROUP = """[groups.mailers.config]
@@ -247,7 +248,8 @@ def test_aborted_records_are_lag_if_the_group_gets_them(moldau, queue, isolation
     assert (described["lag"], described["lag_is_exact"]) == (lag, True)
     assert [node.lag for node in pipeline(moldau).nodes if node.group == queue.group] == [lag]
     with BrokerPool(connection) as brokers:
-        state, now_ms = cluster_state(brokers), time.time_ns() // 1_000_000
+        state = cluster_state(brokers)
+        now_ms = time.time_ns() // 1_000_000
         polled = LagReader().read(brokers, state.leaders, all_groups(brokers).groups, now_ms, state.topics)[queue.group]
     assert polled.records == lag
     assert polled.seconds(now_ms) is not None

@@ -153,7 +153,8 @@ def test_a_voter_with_a_new_disk_returns_only_with_its_id_and_address(tmp_path: 
         brokers={**KNOWN.brokers, 2: ("d", 9092)},
         controllers={**KNOWN.controllers, 2: ("d", 9093)},
     )
-    stopped, listeners = replace(running, away=frozenset({2})), "PLAINTEXT://d:9092,CONTROLLER://d:9093"
+    stopped = replace(running, away=frozenset({2}))
+    listeners = "PLAINTEXT://d:9092,CONTROLLER://d:9093"
     with pytest.raises(CliError, match="node 2 has this address"):
         join(tmp_path, stopped, listeners)
     for cluster, given in [(running, listeners), (stopped, "PLAINTEXT://d:9092"), (stopped, "PLAINTEXT://e:9092")]:

@@ -107,7 +107,8 @@ def test_a_partition_that_is_not_being_moved_fails_the_wait(
 
 
 def test_a_second_call_applies_its_rate_to_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    move, rates = PartitionReassignment("t", 0, (1, 3), (1,), (3,)), []
+    move = PartitionReassignment("t", 0, (1, 3), (1,), (3,))
+    rates = []
     monkeypatch.setattr(reassign_throttle, "list_reassignments", lambda _: [move])
     monkeypatch.setattr(reassign_throttle, "_set", lambda _, moves, rate: rates.append((moves, rate)))
     monkeypatch.setattr(draining, "release_idle", lambda *_: None)

@@ -272,7 +272,8 @@ def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
 def test_a_node_joins_a_secured_cluster_with_the_printed_settings(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site, saved = Site(tmp_path), tmp_path / "node-2.properties"
+    site = Site(tmp_path)
+    saved = tmp_path / "node-2.properties"
     jaas = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="pw" user_n="pw";'
     secrets = {f"listener.name.{name}.plain.sasl.jaas.config": jaas for name in ("controller", "inside")}
     security = {

@@ -71,7 +71,8 @@ def test_an_invalid_topic_hints_that_patterns_are_not_supported() -> None:
 
 
 def test_client_errors_get_their_exit_codes_and_hints() -> None:
-    missing, silent = describe_error(NotFound("topic x is not there")), describe_error(Unreachable("nobody"))
+    missing = describe_error(NotFound("topic x is not there"))
+    silent = describe_error(Unreachable("nobody"))
     assert missing is not None
     assert missing.code is Exit.NOT_FOUND
     assert silent is not None

@@ -99,7 +99,8 @@ def test_of_a_long_path_the_end_is_kept() -> None:
 def test_a_repeated_client_error_is_printed_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
     now_s = 5.0
     tell = ClientErrorPrinter(lambda: now_s)
-    down, unknown = KafkaError(KafkaError._TRANSPORT, "down"), KafkaError(KafkaError._RESOLVE, "who?")
+    down = KafkaError(KafkaError._TRANSPORT, "down")
+    unknown = KafkaError(KafkaError._RESOLVE, "who?")
     for error in (down, unknown, down, down):
         tell(error)
     assert capsys.readouterr().err == "warning: down\nwarning: who?\n"
@@ -150,7 +151,8 @@ def test_a_very_long_cell_widens_no_column() -> None:
 
 
 def test_a_name_can_neither_add_lines_nor_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    name, escaped = "ä\n\x1b[2J", r"ä\n\x1b[2J"
+    name = "ä\n\x1b[2J"
+    escaped = r"ä\n\x1b[2J"
     emit_rows("table", ["name"], [{"name": [name]}])
     emit_rows("name", ["name"], [{"name": name}])
     emit_object("table", {}, lambda: [f"\t{name}"])

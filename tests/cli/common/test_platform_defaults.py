@@ -29,7 +29,10 @@ from moldau.core.base.unix_sockets import socket_directory
 from moldau.eventstore import Store, SyncStore
 from moldau.streams.editing.errors import RESET
 
-BROKER, REGISTRY, OTHER, DEFAULT = "127.0.0.1:11001", "http://127.0.0.1:11002", "127.0.0.1:11003", "localhost:9092"
+BROKER = "127.0.0.1:11001"
+REGISTRY = "http://127.0.0.1:11002"
+OTHER = "127.0.0.1:11003"
+DEFAULT = "localhost:9092"
 LOGIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.username": "admin", "sasl.password": "secret"}
 
 

@@ -35,7 +35,8 @@ PARTS_WANTED = {
 
 @pytest.mark.slow
 def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
-    port, metrics_port = free_port(), free_port()
+    port = free_port()
+    metrics_port = free_port()
     given = settings(tmp_path, port, metrics_port)
     secret = {variable_of(key): text for key, text in given.items() if is_secret(key)}
     environment = {**clean_environment(), **secret, "SHOP_TOKEN": f"{MARK}-of-a-shop"}

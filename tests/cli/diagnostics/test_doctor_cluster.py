@@ -212,7 +212,9 @@ class FullForRecords(FullDisk):
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -> None:
-    port, controller, disk = free_port(), f"127.0.0.1:{free_port()}", FullForRecords()
+    port = free_port()
+    controller = f"127.0.0.1:{free_port()}"
+    disk = FullForRecords()
     common = {"controller.listener.names": "CONTROLLER", "broker.heartbeat.interval.ms": "100"}
     listeners = f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controller}"
     patient = Connection.build(f"127.0.0.1:{port}", "", timeout_s=30.0)

@@ -154,7 +154,8 @@ def test_stuck_parts_are_blocked_until_they_continue(tmp_path, monkeypatch, caps
 
 @pytest.mark.parametrize("with_errors", [False, True])
 def test_a_change_is_logged_once_and_metrics_quote_errors_only_on_request(with_errors):
-    notes, health = [], PartHealth(Health.BLOCKED, 7000, "it stands still")
+    notes = []
+    health = PartHealth(Health.BLOCKED, 7000, "it stands still")
     graph = PipelineGraph(
         (PipelineNode(NodeKind.SINK, "db", errors=(PipelineError("ann@example.org"),), dead_letters=3, health=health),)
     )

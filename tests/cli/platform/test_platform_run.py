@@ -156,7 +156,8 @@ def test_ctrl_c_stops_services_and_sources_and_lets_the_rest_catch_up(platform):
 
 
 def test_watch_restarts_only_what_has_changed_and_survives_mistakes(platform):
-    rules, missing = Path("rules.py").absolute(), Path("missing.py").absolute()
+    rules = Path("rules.py").absolute()
+    missing = Path("missing.py").absolute()
     rules.touch()
     platform.file.write_text(BROKER + WORKER + PROGRAM)
     platform.script("streams.errors", files=[str(rules)])

@@ -65,7 +65,8 @@ def test_one_missing_package_reveals_all_missing_extras(monkeypatch):
 
 @pytest.mark.slow
 def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_path, monkeypatch, capsys):
-    web, syslog = free_port(), free_port()
+    web = free_port()
+    syslog = free_port()
     file = f"""state = "elsewhere"
         {BROKER}
         [registry]

@@ -42,7 +42,8 @@ def test_once_runs_a_program_again_until_it_writes_nothing_to_its_own_input(monk
     part.spec = PartSpec(PartKind.STREAMS, "loop", {})
     supervisor = Mock(parts={part.spec.name: part}, of_kind=lambda _: [part])
     supervisor.platform.file.config.once_runs_max = 5
-    sizes, writes = {"retries": 0}, [2, 1, 0]
+    sizes = {"retries": 0}
+    writes = [2, 1, 0]
 
     async def run_stage(*_):
         sizes["retries"] += writes.pop(0)

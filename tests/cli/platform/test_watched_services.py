@@ -47,6 +47,7 @@ def test_a_job_is_not_repeated_when_its_imports_change() -> None:
 
 
 def test_a_rejected_edit_is_reported_with_its_hint() -> None:
-    supervisor, load = Mock(parts={}), Mock(side_effect=CliError("no polars", hint="missing extras: connect, streams"))
+    supervisor = Mock(parts={})
+    load = Mock(side_effect=CliError("no polars", hint="missing extras: connect, streams"))
     asyncio.run(PlatformWatcher(supervisor, Path("platform.toml"), load)._try_reload())
     assert "hint: missing extras: connect, streams" in supervisor.note.call_args.args[0]

@@ -88,7 +88,8 @@ def test_an_invalid_state_is_empty(content: bytes) -> None:
 def test_redelivery_and_restarts_count_nothing_twice(data: st.DataObject) -> None:
     """Records delivered in order from any earlier offset, again and again, with states lost to a crash."""
     lines = [[b"%d-%d" % (partition, n) for n in range(data.draw(st.integers(0, 12)))] for partition in range(3)]
-    state, saved = LineCounts(), LineCounts().encode("c", "t")
+    state = LineCounts()
+    saved = LineCounts().encode("c", "t")
     for step in data.draw(st.lists(st.sampled_from(["deliver", "save", "crash"]), max_size=30)):
         if step == "save":
             saved = state.encode("c", "t")

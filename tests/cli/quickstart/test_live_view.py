@@ -48,7 +48,9 @@ def draw(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) ->
         monkeypatch.setattr(live_view, "time", clock)
         with closing(LiveView(pipeline, has_moved=has_moved)) as view:
             for now_s, read, counted in ((1.0, 12245, 0), (2.0, 12345, 80)):
-                clock.monotonic, pipeline.read, counts.counted = now_s.__float__, {"/a.log": read}, counted
+                clock.monotonic = now_s.__float__
+                pipeline.read = {"/a.log": read}
+                counts.counted = counted
                 view.refresh()
         return capsys.readouterr().out
 

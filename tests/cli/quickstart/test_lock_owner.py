@@ -18,7 +18,8 @@ TCP6 = """  sl  local_address                         remote_address            
 
 
 def test_the_listeners_of_the_lock_holder_are_found(tmp_path: Path) -> None:
-    data_dir, proc = tmp_path / "data", tmp_path / "proc"
+    data_dir = tmp_path / "data"
+    proc = tmp_path / "proc"
     assert listening_holder(data_dir, proc) == []
     data_dir.mkdir()
     lock = data_dir / ".lock"

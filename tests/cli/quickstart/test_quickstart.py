@@ -82,7 +82,8 @@ def once(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str, Any]:
 def test_only_the_given_paths_are_read(
     brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    log, folder = tmp_path / "a.log", tmp_path / "folder"
+    log = tmp_path / "a.log"
+    folder = tmp_path / "folder"
     folder.mkdir()
     log.write_text("ERROR one\ntwo\n")
     (folder / "b.log").write_text("three\n")
@@ -101,7 +102,8 @@ def test_only_the_given_paths_are_read(
 def test_records_keep_their_bytes_and_carry_their_position(
     brokers: list[FakeBroker], address: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    odd, windows = tmp_path / "a,b {c,d} ${env:HOME} *.log", tmp_path / "windows.log"
+    odd = tmp_path / "a,b {c,d} ${env:HOME} *.log"
+    windows = tmp_path / "windows.log"
     odd.write_bytes(b"caf\xe9\r\ntwo\n")
     windows.write_bytes("\ufeffcaf\u00e9\r\n\u0a00\u0100\n".encode("utf-16-le"))
     once(capsys, "--data-dir", str(tmp_path / "data"), str(odd), str(windows))
@@ -265,7 +267,8 @@ def test_a_data_directory_that_cannot_be_created_is_named(
 def test_ctrl_c_while_it_starts_waits_until_it_has_started(
     brokers: list[FakeBroker], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    log, started = tmp_path / "a.log", []
+    log = tmp_path / "a.log"
+    started = []
     log.write_text("one\n")
 
     def start(self: LineCounter) -> None:

@@ -177,7 +177,8 @@ def test_save_overwrites_nothing_and_creates_nothing_if_it_cannot_write(moldau: 
 
 
 def test_a_saved_login_names_every_broker(moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, second = split_address(site.root.bootstrap), ("127.0.0.1", free_port())
+    first = split_address(site.root.bootstrap)
+    second = ("127.0.0.1", free_port())
 
     class TwoBrokers(BrokerPool):
         def nodes(self) -> dict[int, tuple[str, int]]:

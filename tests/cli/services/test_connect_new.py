@@ -37,7 +37,9 @@ def test_a_new_package_passes_its_tests_and_is_found_once_installed(kind, name, 
 def test_the_files_of_a_new_package_agree_on_its_names(kind, name, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     assert run([kind, name], new) == Exit.OK
-    project, module, class_name = tmp_path / f"open-meteo-{kind}", f"open_meteo_{kind}", f"OpenMeteo{kind.title()}"
+    project = tmp_path / f"open-meteo-{kind}"
+    module = f"open_meteo_{kind}"
+    class_name = f"OpenMeteo{kind.title()}"
     files = {path.name: path.read_text() for path in project.iterdir()}
     assert files.keys() == {"pyproject.toml", f"{module}.py", f"test_{module}.py", "connector.json"}
     assert f'"{module}:{class_name}"' in files["pyproject.toml"]

@@ -82,7 +82,8 @@ def test_create_append_and_read_work_on_one_store(broker: str, capsys: pytest.Ca
 
 @pytest.mark.slow
 def test_create_logs_in_over_tls(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
+    keys = tmp_path / "keys.pem"
+    trusted = tmp_path / "trusted.pem"
     certificate = issued("broker", "127.0.0.1")
     keys.write_bytes(certificate.key + certificate.certificate)
     trusted.write_bytes(authority(OURS).certificate)

@@ -44,7 +44,8 @@ def sql(address, capsys, monkeypatch, tmp_path):
     monkeypatch.setenv("MOLDAU_SQL_HISTORY", "history")
 
     def call(*arguments, code=Exit.OK):
-        returned, printed = run(["sql", "-b", address, *arguments]), capsys.readouterr()
+        returned = run(["sql", "-b", address, *arguments])
+        printed = capsys.readouterr()
         assert returned == code, printed.err
         return printed
 

@@ -128,7 +128,8 @@ def test_a_check_finds_the_topics_of_a_program_whose_schema_is_missing(registry)
 
 @pytest.mark.slow
 def test_a_program_waits_for_its_schema_and_says_so_once(registry, monkeypatch, capsys):
-    pauses, manager = [], Mock()
+    pauses = []
+    manager = Mock()
 
     def pause(_flag, seconds):
         pauses.append(seconds)

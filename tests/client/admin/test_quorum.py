@@ -106,7 +106,8 @@ def test_log_directories_are_collected_from_every_broker(monkeypatch: pytest.Mon
 
 
 def test_the_quorum_lists_each_replica_with_its_role_and_lag(monkeypatch: pytest.MonkeyPatch) -> None:
-    voter, behind = ReplicaState(1, b"\1" * 16, 90), ReplicaState(2, b"\2" * 16, 80)
+    voter = ReplicaState(1, b"\1" * 16, 90)
+    behind = ReplicaState(2, b"\2" * 16, 80)
     observer = ReplicaState(3, b"\3" * 16, 70)
     part = PartitionData(
         0, leader_id=1, leader_epoch=5, high_watermark=88, current_voters=[voter, behind], observers=[observer]
@@ -179,7 +180,8 @@ def test_a_consumer_protocol_group_is_described_with_its_members(monkeypatch: py
     )
     assert group_admin.describe_group(CONNECTION, "g", "consumer") == expected
     assert 2 in fake.asked
-    group.error_code, group.error_message = 69, "Group g not found."
+    group.error_code = 69
+    group.error_message = "Group g not found."
     with pytest.raises(KafkaError, match="not found"):
         group_admin.describe_group(CONNECTION, "g", "consumer")
 

@@ -37,7 +37,8 @@ def connection(broker: InProcessBroker) -> Connection:
 
 
 def test_an_open_transaction_is_listed_and_described(wire: Wire, connection: Connection) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name)
     found = {each.transactional_id: each for each in transactions.transactions(connection, ["Ongoing"])}
@@ -51,7 +52,8 @@ def test_an_open_transaction_is_listed_and_described(wire: Wire, connection: Con
 
 
 def test_a_producer_is_fenced(wire: Wire, connection: Connection) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name)
     transactions.fence(connection, me.name)
@@ -60,7 +62,9 @@ def test_a_producer_is_fenced(wire: Wire, connection: Connection) -> None:
 
 
 def test_a_hanging_transaction_is_found_and_aborted(wire: Wire, connection: Connection) -> None:
-    topic, known, lost = new_topic(wire, 2), Producer(wire.call, new_name()), Producer(wire.call, new_name())
+    topic = new_topic(wire, 2)
+    known = Producer(wire.call, new_name())
+    lost = Producer(wire.call, new_name())
     known.begin()
     known.add(topic.name, 1)
     known.produce(topic, partition=1)
@@ -82,7 +86,8 @@ def test_doctor_names_a_partition_whose_transaction_has_hung_for_long(wire: Wire
     def findings() -> list[str]:
         return [str(each) for each in doctor_cluster.cluster(connection, write=False) if "transactions" in str(each)]
 
-    topic, lost = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    lost = Producer(wire.call, new_name())
     lost.begin()
     lost.produce(topic, version=9)
     with patch.object(doctor_cluster, "HANGING_MS", 0):

@@ -113,7 +113,8 @@ def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcessBroke
 
 def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
-    quiet, blocked = ("orders", 0), ("orders", 1)
+    quiet = ("orders", 0)
+    blocked = ("orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
     producer.init_transactions(30)
     producer.begin_transaction()
@@ -145,7 +146,8 @@ def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InPro
 
 def test_catching_up_needs_a_recent_fetch_and_no_open_transaction(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
-    finished, blocked = ("orders", 0), ("orders", 1)
+    finished = ("orders", 0)
+    blocked = ("orders", 1)
     produce(broker, "orders", ["a"])
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
     producer.init_transactions(30)

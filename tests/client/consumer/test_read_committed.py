@@ -8,7 +8,8 @@ from moldau.client.consumer.read_committed import committed_batches
 from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
 from moldau.core.protocol.messages.fetch import AbortedTransaction
 
-ABORT, COMMIT = 0, 1
+ABORT = 0
+COMMIT = 1
 
 
 def data(offset: int, producer: int = -1, count: int = 1) -> RecordBatch:

@@ -64,7 +64,8 @@ def test_a_compacted_batch_counts_the_records_that_are_left(start: int, end: int
 
 
 def test_a_meter_counts_a_transaction_when_it_is_committed(brokers: BrokerPool, topic: TransactionalTopic) -> None:
-    meter, described = RecordMeter(), [describe_topic(brokers, topic.name)]
+    meter = RecordMeter()
+    described = [describe_topic(brokers, topic.name)]
 
     def written() -> int:
         end = topic_offsets(brokers, described, LATEST)[topic.key]

@@ -44,7 +44,8 @@ class Connect:
 
 
 def test_apply_reaches_the_declared_state_and_prune_undoes_it(connection: Connection, tmp_path: Path) -> None:
-    cluster, connect = Admin(connection), Connect()
+    cluster = Admin(connection)
+    connect = Connect()
     worker: Any = connect
     ledger = Ledger(connection, cluster, "applying")
     made = tmp_path / "bob.password"

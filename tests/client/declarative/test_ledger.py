@@ -7,7 +7,8 @@ from moldau.client.config import Connection
 from moldau.client.declarative.items import ItemKey
 from moldau.client.declarative.ledger import Ledger, topic_of
 
-ORDERS, BOB = ItemKey("topic", "orders"), ItemKey("user", "bob", "SCRAM-SHA-512")
+ORDERS = ItemKey("topic", "orders")
+BOB = ItemKey("user", "bob", "SCRAM-SHA-512")
 
 
 def made(connection: Connection, name: str) -> dict[ItemKey, str]:

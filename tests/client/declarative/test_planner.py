@@ -7,8 +7,10 @@ import pytest
 from moldau.client.declarative.items import HIDDEN, ItemKey, ItemValue, PasswordSource, TopicSize
 from moldau.client.declarative.planner import plan
 
-ORDERS, RETENTION = ItemKey("topic", "orders"), ItemKey("setting", "orders", "retention.ms")
-ALICE, LOGS = ItemKey("user", "alice", "SCRAM-SHA-512"), ItemKey("connector", "logs")
+ORDERS = ItemKey("topic", "orders")
+RETENTION = ItemKey("setting", "orders", "retention.ms")
+ALICE = ItemKey("user", "alice", "SCRAM-SHA-512")
+LOGS = ItemKey("connector", "logs")
 
 
 def said(
@@ -46,7 +48,8 @@ def test_the_plan_describes_additions_and_changes() -> None:
 
 
 def test_an_impossible_change_names_the_next_step() -> None:
-    fewer, moved = said({ORDERS: TopicSize(2)}, {ORDERS: TopicSize(3, 1)}), {ORDERS: TopicSize(3, 3)}
+    fewer = said({ORDERS: TopicSize(2)}, {ORDERS: TopicSize(3, 1)})
+    moved = {ORDERS: TopicSize(3, 3)}
     assert fewer[0].startswith(
         "topic orders has 3 partitions, but 2 are declared: partitions cannot be removed. Declare 3"
     )
@@ -89,7 +92,8 @@ def test_secrets_of_connectors_do_not_show(name: str) -> None:
 
 
 def test_the_end_of_tiering_says_that_records_are_deleted() -> None:
-    key, loss = ItemKey("setting", "orders", "remote.storage.enable"), "; the remote records are deleted"
+    key = ItemKey("setting", "orders", "remote.storage.enable")
+    loss = "; the remote records are deleted"
     assert said({}, {key: "true"}, [key]) == [f"- {key}{loss}"]
     assert said({key: "false"}, {key: "true"}) == [f"~ {key} = false (was true){loss}"]
     assert said({key: "true"}, {key: "false"}) == [f"~ {key} = true (was false)"]

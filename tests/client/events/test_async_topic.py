@@ -88,7 +88,8 @@ def test_a_frozen_former_leader_is_not_waited_for(broker: InProcessBroker) -> No
     async def case(frozen: tuple[str, int]) -> None:
         topic = AsyncTopic(connection_to(broker.port), "moved")
         await topic.open()
-        topic.leaders[0], topic._responsive = LeaderAndEpoch(frozen, 0), frozen
+        topic.leaders[0] = LeaderAndEpoch(frozen, 0)
+        topic._responsive = frozen
         topic.brokers.append(frozen)
         with pytest.raises(Unreachable, match="was closed"):  # not a time-out
             await topic.append(0, make_batch())

@@ -36,7 +36,8 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker
 
 
 async def committed(topic: AsyncTopic, partition: int, past: int) -> list[bytes | None]:
-    values, offset = [], 0
+    values = []
+    offset = 0
     while offset <= past:
         found = await topic.fetch(partition, offset, 1000)
         values += [record.value for batch in found.batches for record in batch.records()]
@@ -46,13 +47,15 @@ async def committed(topic: AsyncTopic, partition: int, past: int) -> list[bytes 
 
 @pytest.mark.parametrize("kind", [TransactionalProducer, WithoutFeatures])
 def test_only_committed_transactions_are_read(broker: InProcessBroker, kind: type[TransactionalProducer]) -> None:
-    name, connection = kind.__name__, connection_to(broker.port)
+    name = kind.__name__
+    connection = connection_to(broker.port)
     make_topic(f"127.0.0.1:{broker.port}", name, 2, {})
 
     async def case() -> None:
         topic = AsyncTopic(connection, name)
         await topic.open()
-        first, second = kind(connection, topic, name, 60_000), kind(connection, topic, name, 60_000)
+        first = kind(connection, topic, name, 60_000)
+        second = kind(connection, topic, name, 60_000)
         hasty = kind(connection, topic, f"{name}-hasty", 200)
         for value in (b"a", b"aborted", b"b"):
             for partition in (0, 1, 0):

@@ -77,7 +77,8 @@ def respond_first(monkeypatch, responses):
 
 
 def test_a_moving_coordinator_and_an_open_transaction_are_waited_for(shared_connection, brokers, monkeypatch):
-    admin, responses = Admin(shared_connection), [UNSTABLE, MOVED]
+    admin = Admin(shared_connection)
+    responses = [UNSTABLE, MOVED]
     admin.create_topic("fetched-offsets", 2, 1, {})
     group_admin.commit(brokers, "fetching", {("fetched-offsets", 0): 5})
     respond_first(monkeypatch, responses)

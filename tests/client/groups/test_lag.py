@@ -29,7 +29,8 @@ def test_lag_is_measured_in_records_and_seconds(brokers: BrokerPool, shared_conn
     commit(brokers, "behind", {("late", 0): 4, ("late", 1): 0})
     commit(brokers, "further", {("late", 0): 1})
     commit(brokers, "there", {("late", 0): 10})
-    leaders, reader = cluster_state(brokers).leaders, LagReader()
+    leaders = cluster_state(brokers).leaders
+    reader = LagReader()
     for _ in range(2):  # the second time, times are known
         found = reader.read(brokers, leaders, all_groups(brokers).groups, NOW_MS)
         assert [(name, found[name].records) for name in ("behind", "further", "there")] == [

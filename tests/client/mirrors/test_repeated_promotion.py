@@ -75,7 +75,8 @@ def test_a_stop_that_may_have_lost_records_needs_force(late_records: int, force:
 @pytest.mark.parametrize("state", [STOPPING, PROMOTED])
 def test_a_broker_without_a_report_is_awaited(state: str) -> None:
     mirror = stopped_mirror()
-    mirror.settings["state"], mirror.failures = state, {2: "timed out"}
+    mirror.settings["state"] = state
+    mirror.failures = {2: "timed out"}
     with pytest.raises(TimeoutError, match="broker 2 gave no report"):
         promote(mirror, force=True)
     assert mirror.settings["state"] == state

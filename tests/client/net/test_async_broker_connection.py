@@ -36,7 +36,8 @@ def test_many_requests_are_under_way_at_once(tmp_path: Path, run: Callable[[Any]
 
 
 def test_a_login_works_over_tls_and_needs_a_trusted_certificate(tmp_path: Path) -> None:
-    keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
+    keys = tmp_path / "keys.pem"
+    trusted = tmp_path / "trusted.pem"
     certificate = issued("broker", "127.0.0.1")
     keys.write_bytes(certificate.key + certificate.certificate)
     trusted.write_bytes(authority(OURS).certificate)

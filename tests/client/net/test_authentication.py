@@ -25,7 +25,8 @@ def server() -> ScramSaslServer:
 
 
 def test_a_scram_exchange_authenticates_both_sides() -> None:
-    here, there = sasl_dialogue(LOGIN, "mine"), server()
+    here = sasl_dialogue(LOGIN, "mine")
+    there = server()
     final = here.send(there.step(next(here)))
     with pytest.raises(StopIteration):
         here.send(there.step(final))
@@ -33,7 +34,8 @@ def test_a_scram_exchange_authenticates_both_sides() -> None:
 
 
 def test_a_wrong_server_signature_fails_the_login() -> None:
-    here, there = sasl_dialogue(LOGIN, "mine"), server()
+    here = sasl_dialogue(LOGIN, "mine")
+    there = server()
     here.send(there.step(next(here)))
     with pytest.raises(LoginFailed, match="it may be another server"):
         here.send(b"v=" + base64.b64encode(bytes(64)))

@@ -81,8 +81,10 @@ def test_try_login_raises_only_for_a_certain_failure(address: tuple[str, int], t
 
 
 def test_an_untrusted_certificate_fails_the_handshake(tmp_path: Path) -> None:
-    broker, other = issued("broker", "127.0.0.1"), authority("someone else")
-    keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
+    broker = issued("broker", "127.0.0.1")
+    other = authority("someone else")
+    keys = tmp_path / "keys.pem"
+    trusted = tmp_path / "trusted.pem"
     keys.write_bytes(broker.key + broker.certificate)
     settings = {"listeners": "SSL://127.0.0.1:0", "ssl.keystore.type": "PEM", "ssl.keystore.location": str(keys)}
     with InProcessBroker(tmp_path / "data", settings) as running:

@@ -66,7 +66,8 @@ def test_every_server_has_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_silent_server_is_skipped(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
-    probe, shares_s = BrokerConnection.probe, []
+    probe = BrokerConnection.probe
+    shares_s = []
 
     def impatient_probe(link: BrokerConnection, timeout_s: float) -> None:
         """Shorten only the wait for the silent server, so that a busy machine cannot make the broker seem silent."""

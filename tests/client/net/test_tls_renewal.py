@@ -55,7 +55,8 @@ def test_a_further_process_of_a_stream_program_follows_its_parents_settings_file
 
 
 def test_only_usable_new_content_outdates_a_client(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    key, certificate = tmp_path / "tls.key", tmp_path / "tls.crt"
+    key = tmp_path / "tls.key"
+    certificate = tmp_path / "tls.crt"
     old, new = issued("old"), issued("new")
     key.write_bytes(old.key)
     certificate.write_bytes(old.certificate)
@@ -106,7 +107,8 @@ def service(tmp_path: Path) -> Iterator[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("is_inline", [False, True])
 def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp_path: Path, is_inline: bool) -> None:
-    ca, login = tmp_path / "ca.pem", tmp_path / "login.properties"
+    ca = tmp_path / "ca.pem"
+    login = tmp_path / "login.properties"
 
     def save_login() -> None:
         inline = f"ssl.truststore.certificates={' '.join(ca.read_text().splitlines())}"
@@ -116,7 +118,8 @@ def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp
     follow_settings_file(str(login))
     settings = Connection.build("host:1", "", login.read_text()).settings
     (registry,) = SerializerSettings.parse({"schema.registry.url": service}, settings, {}).clients()
-    connect, program = ConnectClient(service, settings), PartClient(service, settings, 30)
+    connect = ConnectClient(service, settings)
+    program = PartClient(service, settings, 30)
 
     def ask_all() -> None:
         with registry:  # closes its connection
@@ -135,7 +138,8 @@ def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp
 
 
 def test_a_server_that_cannot_verify_the_broker_does_not_blame_the_caller(tmp_path: Path) -> None:
-    site, stale = Site(tmp_path), Site(tmp_path / "stale", authority("the previous authority"))
+    site = Site(tmp_path)
+    stale = Site(tmp_path / "stale", authority("the previous authority"))
     with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         settings = {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "ssl.ca.location": stale.ca}
         authenticator = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings))
@@ -149,7 +153,8 @@ def test_subscriptions_and_projections_wait_for_new_certificates_but_not_for_a_l
 
 
 def test_a_listener_follows_the_cas_of_its_clients(tmp_path: Path) -> None:
-    site, clients = Site(tmp_path), Site(tmp_path / "clients")
+    site = Site(tmp_path)
+    clients = Site(tmp_path / "clients")
     certificate = ReloadingCertificate(site.broker, client_ca=clients.ca)
     Site(tmp_path / "clients", authority("the next authority"))
     assert "the next authority" in str(certificate.context().get_ca_certs())

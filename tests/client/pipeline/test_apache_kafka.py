@@ -63,8 +63,10 @@ def test_kafka_streams_and_kafka_connect_appear_in_the_pipeline(tmp_path: Path) 
 
         def has_drained() -> bool:
             graphs.append(graph := monitor.sample())
-            program, good = graph.node(NodeKind.PROGRAM, "sums"), graph.node(NodeKind.SINK, "good")
-            bad, out = graph.node(NodeKind.SINK, "bad"), graph.node(NodeKind.TOPIC, "sums-out")
+            program = graph.node(NodeKind.PROGRAM, "sums")
+            good = graph.node(NodeKind.SINK, "good")
+            bad = graph.node(NodeKind.SINK, "bad")
+            out = graph.node(NodeKind.TOPIC, "sums-out")
             return bool(
                 program and good and bad and out and out.records and bad.errors and program.lag == good.lag == 0
             )

@@ -84,7 +84,9 @@ def test_a_topic_s_rate_leaves_out_transaction_markers(offsets: int, rate: int) 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_steady_counter_has_its_rate_however_it_is_sampled(seed: int) -> None:
-    rng, rates, now_s = random.Random(seed), RateTracker(), 0
+    rng = random.Random(seed)
+    rates = RateTracker()
+    now_s = 0
     assert rates.rate("n", 0, now_s) is None
     for _ in range(100):
         now_s += rng.choice([1, 1, 2, 10])
@@ -138,7 +140,8 @@ def test_kafka_connect_has_topics_and_failures_but_no_counts() -> None:
 
 def test_a_failure_outlasts_its_process_without_passwords(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(STATUS_DIR, str(tmp_path))
-    record, failing = RecordPosition("in", 0, 7), LastFailure(8084, ProgramReport)
+    record = RecordPosition("in", 0, 7)
+    failing = LastFailure(8084, ProgramReport)
     with pytest.raises(ValueError, match="hunter22"), failing.recording(lambda: COPY):
         raise caused_by(ValueError("\ud800 postgresql://ann:hunter22@db/shop"), record)
     failing.added_to(COPY, lambda _: True)  # a request while it exits

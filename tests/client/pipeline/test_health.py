@@ -75,7 +75,9 @@ def projection(position, **fields):
 
 def changes(sample_at):
     """Sample the only part each second, and return the seconds at which its health changes, and its last health."""
-    tracker, seen, last = HealthTracker(TIMEOUT_S * 1000), {}, None
+    tracker = HealthTracker(TIMEOUT_S * 1000)
+    seen = {}
+    last = None
     for second in range(4 * TIMEOUT_S):
         for node in tracker.assess(build_graph(sample_at(second)), second * 1000).nodes:
             if node.health and (last is None or node.health.state != last.state):
@@ -84,7 +86,8 @@ def changes(sample_at):
     return seen, last
 
 
-OK, BLOCKED = {0: "ok"}, {0: "ok", TIMEOUT_S: "blocked"}
+OK = {0: "ok"}
+BLOCKED = {0: "ok", TIMEOUT_S: "blocked"}
 WAITING = PipelineError("waiting", time_ms=99_000)
 SINK_GROUP = group({A: 5}, name="connect-c")
 SERVICE = PipelineNode(NodeKind.SERVICE, "services.mail", group="g")

@@ -24,7 +24,9 @@ def read(written: bytes, count: int) -> list[tuple[int, int, bytes | None, bytes
 )
 @settings(max_examples=examples(50), deadline=None)
 def test_the_bytes_equal_those_of_the_general_codec(key: bytes, runs: list[list[bytes]]) -> None:
-    writer, written, values = SameKeyEncoder(key), b"", list[bytes]()
+    writer = SameKeyEncoder(key)
+    written = b""
+    values = list[bytes]()
     for run in runs:
         written += writer.write(len(values), run)
         values += run
@@ -42,7 +44,8 @@ def test_a_batch_with_the_maximum_record_count_reads_back(size: int) -> None:
 
 
 def test_each_record_has_the_shared_headers() -> None:
-    values, headers = [b"x" * number for number in range(200)], (("name", b"value"),)
+    values = [b"x" * number for number in range(200)]
+    headers = (("name", b"value"),)
     writer = SameKeyEncoder(b"k", encode_headers(headers))
     batch = RecordBatch(pack_batch(writer.write(0, values[:3]) + writer.write(3, values[3:]), count=200, timestamp=77))
     assert [(each.value, tuple(each.headers)) for each in batch.records()] == [(value, headers) for value in values]

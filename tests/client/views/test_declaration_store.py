@@ -10,7 +10,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 
 
 def test_a_leader_election_is_awaited_and_another_error_is_explained(monkeypatch):
-    view, connection = Mock(topic="v"), Connection("", {})
+    view = Mock(topic="v")
+    connection = Connection("", {})
     outcomes = [KafkaError(ErrorCode.UNKNOWN_LEADER_EPOCH), [view], KafkaError(ErrorCode.CORRUPT_MESSAGE)]
     monkeypatch.setattr(store, "BrokerPool", MagicMock())
     monkeypatch.setattr(store, "_from_topics", Mock(side_effect=outcomes))

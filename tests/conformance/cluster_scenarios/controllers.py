@@ -53,7 +53,8 @@ from moldau.core.protocol.messages.update_features import (
 )
 from tests.conformance.clustered import ClusterAsk, clustered, row
 
-TOPIC, BROKER = 2, 4
+TOPIC = 2
+BROKER = 4
 
 
 def _configs(ask: ClusterAsk) -> IncrementalAlterConfigsRequest:

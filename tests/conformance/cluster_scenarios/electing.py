@@ -10,7 +10,8 @@ from tests.conformance.cluster_scenarios.describing import describe
 from tests.conformance.cluster_scenarios.reassigning import reassign
 from tests.conformance.clustered import ClusterAsk, changing_all, clustered
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 
 
 def elect(

@@ -109,7 +109,8 @@ def in_sync_by_a_follower(ask: ClusterAsk) -> None:
 @clustered
 def in_sync_on_a_fenced_broker(ask: ClusterAsk) -> None:
     """A replica whose broker does not serve cannot be in sync: INELIGIBLE_REPLICA."""
-    leader, other = ask.pretend(), ask.pretend(serves=False)
+    leader = ask.pretend()
+    other = ask.pretend(serves=False)
     topic = ask.placed([leader.id, other.id])
     for version in (2, 3):
         leader.say_in_sync(topic, [leader.id, other.id], version=version)
@@ -118,7 +119,8 @@ def in_sync_on_a_fenced_broker(ask: ClusterAsk) -> None:
 @clustered
 def in_sync_in_an_earlier_process(ask: ClusterAsk) -> None:
     """Nor can one that was seen before its broker started anew."""
-    leader, other = ask.pretend(), ask.pretend(serves=False)
+    leader = ask.pretend()
+    other = ask.pretend(serves=False)
     topic = ask.placed([leader.id, other.id])
     other.beat()
     seen = [BrokerState(leader.id, leader.epoch), BrokerState(other.id, other.epoch - 1)]
@@ -130,7 +132,8 @@ def in_sync_in_an_earlier_process(ask: ClusterAsk) -> None:
 @clustered
 def in_sync_at_the_end_of_a_move(ask: ClusterAsk) -> None:
     """When all that come are in sync those that go are gone, and another leads: NEW_LEADER_ELECTED."""
-    leader, next_one = ask.pretend(), ask.pretend()
+    leader = ask.pretend()
+    next_one = ask.pretend()
     topic = ask.placed([leader.id])
     reassign(ask, topic, [next_one.id])
     leader.say_in_sync(topic, [leader.id, next_one.id], partition_epoch=1)

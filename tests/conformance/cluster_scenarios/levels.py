@@ -10,7 +10,9 @@ from moldau.core.protocol.messages.update_features import (
 from tests.conformance.cluster_scenarios.registering import features
 from tests.conformance.clustered import ClusterAsk, changing_all
 
-UPGRADE, SAFE, UNSAFE = 1, 2, 3
+UPGRADE = 1
+SAFE = 2
+UNSAFE = 3
 GROUPS = "group.version"
 
 

@@ -49,7 +49,8 @@ from tests.conformance.asking import Topic, part
 from tests.conformance.clustered import ClusterAsk, clustered, row
 from tests.conformance.forge import Sender, several
 
-FOLLOWER, STRANGER = 2, 3
+FOLLOWER = 2
+STRANGER = 3
 
 
 def offsets(ask: ClusterAsk, topic: Topic, node: int, *timestamps: int, version: int = 11) -> None:

@@ -175,7 +175,8 @@ def moving_with_as_many_replicas(ask: ClusterAsk) -> None:
 @clustered
 def moving_whole_topics(ask: ClusterAsk) -> None:
     """Each partition of several topics has its own outcome."""
-    first, second = ask.placed([1], [1], suffix="a"), ask.placed([1], suffix="b")
+    first = ask.placed([1], [1], suffix="a")
+    second = ask.placed([1], suffix="b")
     wanted = [
         ReassignableTopic(first.name, [ReassignablePartition(0, [2]), ReassignablePartition(5, [2])]),
         ReassignableTopic(second.name, [ReassignablePartition(0, None)]),

@@ -19,7 +19,8 @@ from tests.conformance.asking import Ask, Topic, part, scenario
 from tests.conformance.forge import Item, batch, one, several
 
 TOPIC = 2
-SET, DELETE = 0, 1
+SET = 0
+DELETE = 1
 
 
 def configs(ask: Ask, topic: Topic, *keys: str, **more: bool) -> Any:

@@ -17,7 +17,11 @@ from moldau.core.protocol.messages.list_config_resources import (
 )
 from tests.conformance.asking import Ask, alone, scenario
 
-TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
+TOPIC = 2
+BROKER = 4
+LOGGER = 8
+METRICS = 16
+GROUP = 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 
 Change = tuple[str, int, str | None]
@@ -228,7 +232,8 @@ def alter_to_a_conflict(ask: Ask) -> None:
 @scenario
 def alter_all_or_nothing(ask: Ask) -> None:
     """One impossible setting of a resource keeps all of its settings, but not those of others, as they were."""
-    good, bad = ask.topic(suffix="good"), ask.topic(suffix="bad")
+    good = ask.topic(suffix="good")
+    bad = ask.topic(suffix="bad")
     alter(
         ask,
         altering(TOPIC, bad.name, ("retention.ms", SET, "1"), ("no.such.key", SET, "1")),
@@ -294,7 +299,8 @@ def alter_broker_to_impossible_values(ask: Ask) -> None:
 @alone
 def alter_brokers_and_the_cluster(ask: Ask) -> None:
     """A broker's own setting goes before the cluster's, and both before the default; topics show them too."""
-    topic, key = ask.topic(), "log.segment.delete.delay.ms"
+    topic = ask.topic()
+    key = "log.segment.delete.delay.ms"
     for name, value in (("", "50000"), ("1", "40000")):
         alter(ask, altering(BROKER, name, (key, SET, value)))
         shows(ask, BROKER, "1", key, value)

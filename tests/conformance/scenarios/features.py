@@ -13,7 +13,9 @@ from tests.conformance.asking import Ask, scenario
 
 METADATA = "metadata.version"
 LEVEL = 30
-UPGRADE, SAFE, UNSAFE = 1, 2, 3
+UPGRADE = 1
+SAFE = 2
+UNSAFE = 3
 
 
 def update(ask: Ask, *wanted: tuple[str, int, int], version: int = 2, validate_only: bool = False) -> Any:

@@ -11,7 +11,8 @@ from tests.conformance.forge import Item, batch, one, several
 
 HERE_AND_NOW = {"max_wait_ms": 0, "min_bytes": 0}
 # Who was asked to wait this long, and answers in less, did not wait: also where the machine stalls for seconds.
-LONG_MS, AT_ONCE_MS = 25_000, 20_000
+LONG_MS = 25_000
+AT_ONCE_MS = 20_000
 
 
 def ask_for(ask: Ask, *topics: FetchTopic, version: int = 12, **more: Any) -> Any:
@@ -106,7 +107,8 @@ def fetch_unknown_partition(ask: Ask) -> None:
 @scenario
 def fetch_error_order(ask: Ask) -> None:
     """Unknown partitions are listed behind all others."""
-    topic, other = ask.topic(2, "a"), ask.topic(1, "b")
+    topic = ask.topic(2, "a")
+    other = ask.topic(1, "b")
     missing = Topic(ask.name("absent"))
     parts = [FetchTopic(each.name, each.id, [part()]) for each in (missing, topic, other)]
     ask_for(ask, *parts)
@@ -116,7 +118,8 @@ def fetch_error_order(ask: Ask) -> None:
 @scenario
 def fetch_error_order_by_id(ask: Ask) -> None:
     """Unknown ids are listed behind all others too."""
-    topic, other = ask.topic(2, "a"), ask.topic(1, "b")
+    topic = ask.topic(2, "a")
+    other = ask.topic(1, "b")
     missing = Topic("", bytes(range(16)))
     parts = [FetchTopic(each.name, each.id, [part()]) for each in (topic, missing, other)]
     ask_for(ask, *parts, version=13)
@@ -125,7 +128,8 @@ def fetch_error_order_by_id(ask: Ask) -> None:
 @scenario
 def fetch_order_of_the_request(ask: Ask) -> None:
     """Partitions are answered in the order they were asked for."""
-    topic, other = ask.topic(3, "a"), ask.topic(2, "b")
+    topic = ask.topic(3, "a")
+    other = ask.topic(2, "b")
     ask_for(
         ask,
         FetchTopic(other.name, other.id, [part(1), part(0)]),
@@ -136,7 +140,8 @@ def fetch_order_of_the_request(ask: Ask) -> None:
 @scenario
 def fetch_topic_named_twice(ask: Ask) -> None:
     """A topic that comes in pieces is answered as asked."""
-    topic, other = ask.topic(2, "a"), ask.topic(1, "b")
+    topic = ask.topic(2, "a")
+    other = ask.topic(1, "b")
     ask_for(
         ask,
         FetchTopic(topic.name, topic.id, [part(1)]),

@@ -91,7 +91,8 @@ def delete_group_twice(ask: Ask) -> None:
 def delete_groups_together(ask: Ask) -> None:
     """Good and bad groups are answered each."""
     topic = ask.topic()
-    empty, full = Group(ask, "empty", topic), Group(ask, "full", topic)
+    empty = Group(ask, "empty", topic)
+    full = Group(ask, "full", topic)
     empty.commit((0, 1, ""))
     full.stable()
     delete(ask, full.name, empty.name, ask.name("absent"))
@@ -173,7 +174,8 @@ def forget_unknown_places(ask: Ask) -> None:
 @scenario
 def forget_while_subscribed(ask: Ask) -> None:
     """What members are subscribed to is GROUP_SUBSCRIBED_TO_TOPIC; other topics are forgotten."""
-    topic, other = ask.topic(1, "a"), ask.topic(1, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(1, "b")
     group = Group(ask, topic=topic)
     group.commit((0, 1, ""))
     group.commit((0, 2, ""), topic=other)

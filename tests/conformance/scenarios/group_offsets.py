@@ -277,7 +277,8 @@ def committed_unknown_topic(ask: Ask) -> None:
 @scenario
 def committed_everything(ask: Ask) -> None:
     """Null topics ask for everything the group committed."""
-    topic, other = ask.topic(2, "a"), ask.topic(1, "b")
+    topic = ask.topic(2, "a")
+    other = ask.topic(1, "b")
     group = Group(ask, topic=topic)
     group.commit((0, 1, ""), (1, 2, "m"))
     group.commit((0, 3, ""), topic=other)

@@ -72,7 +72,8 @@ def grow_unknown_topic(ask: Ask) -> None:
 @scenario
 def grow_duplicates(ask: Ask) -> None:
     """A topic that comes twice is refused; the others grow."""
-    topic, other = ask.topic(1, "a"), ask.topic(1, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(1, "b")
     grow(ask, wanted(topic.name, 2), wanted(other.name, 2), wanted(topic.name, 3))
 
 

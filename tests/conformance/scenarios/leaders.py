@@ -14,7 +14,8 @@ from tests.conformance.asking import Ask, Topic, scenario
 from tests.conformance.forge import Sender, several
 from tests.conformance.scenarios.trimming import trim
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 
 
 def elect(ask: Ask, *asked: tuple[str, list[int]], kind: int = PREFERRED, version: int = 2) -> Any:

@@ -180,7 +180,8 @@ def token_renewed(ask: Ask) -> None:
 @scenario
 def token_renewed_by_others(ask: Ask) -> None:
     """A renewer may renew a token, a stranger may not, and one that is not there is not found."""
-    alice, bob = login(ask), login(ask, BOB)
+    alice = login(ask)
+    bob = login(ask, BOB)
     renew(ask, bob, make(ask, alice, renewers=[CreatableRenewers("User", "bob")]), -1)
     renew(ask, bob, make(ask, alice), -1)
     renew(ask, bob, CreateDelegationTokenResponse(hmac=b"made up"), -1)
@@ -217,7 +218,8 @@ def token_ended_by_a_stranger(ask: Ask) -> None:
 def token_described(ask: Ask) -> None:
     """Tokens are found by their owner and by their renewers; nobody's names find none."""
     wire = login(ask)
-    owner, renewer = ask.name("owner"), ask.name("renewer")
+    owner = ask.name("owner")
+    renewer = ask.name("renewer")
     make(ask, wire, **user(owner), renewers=[CreatableRenewers("User", renewer)])
     make(ask, wire, **user(renewer))
     for asked in ((owner,), (renewer,), (owner, renewer), (ask.name("nobody"),), ()):

@@ -101,7 +101,8 @@ def metadata_null_name(ask: Ask) -> None:
 @scenario
 def metadata_id_beats_name(ask: Ask) -> None:
     """With an id and a name the id counts."""
-    topic, other = ask.topic(1, "a"), ask.topic(1, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(1, "b")
     ids(ask, topic.id, name=other.name)
     ids(ask, ANY_ID, name=other.name)
 
@@ -109,7 +110,8 @@ def metadata_id_beats_name(ask: Ask) -> None:
 @scenario
 def metadata_id_beside_names(ask: Ask) -> None:
     """One topic asked for by id drops those asked for by name only."""
-    topic, other = ask.topic(1, "a"), ask.topic(1, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(1, "b")
     asked = [MetadataRequestTopic(topic.id), MetadataRequestTopic(name=other.name)]
     ask.call(MetadataRequest(asked, allow_auto_topic_creation=False), MetadataResponse, 12)
 
@@ -126,7 +128,8 @@ def metadata_of_duplicates(ask: Ask) -> None:
 @scenario
 def metadata_of_several(ask: Ask) -> None:
     """Good and bad names beside each other are answered each."""
-    topic, other = ask.topic(1, "a"), ask.topic(2, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(2, "b")
     ask_for(ask, other.name, ask.name("absent"), topic.name, "a b")
 
 

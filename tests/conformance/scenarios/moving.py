@@ -169,7 +169,8 @@ def move_a_name_too_long(ask: Ask) -> None:
 @scenario
 def move_one_to_two_places(ask: Ask) -> None:
     """Of two directories for one partition the later counts."""
-    topic, home = ask.topic(), only_directory(ask)
+    topic = ask.topic()
+    home = only_directory(ask)
     wanted = [AlterReplicaLogDirTopic(topic.name, [0])]
     for paths in (("/nowhere", home), (home, "/nowhere")):
         request = AlterReplicaLogDirsRequest([AlterReplicaLogDir(path, wanted) for path in paths])

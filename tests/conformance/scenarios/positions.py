@@ -17,7 +17,12 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
 from tests.conformance.asking import Ask, Topic, scenario
 from tests.conformance.forge import Item, batch, one, several
 
-LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = -1, -2, -3, -4, -5, -6
+LATEST = -1
+EARLIEST = -2
+MAX_TIMESTAMP = -3
+EARLIEST_LOCAL = -4
+LATEST_TIERED = -5
+PENDING_UPLOAD = -6
 
 
 def epoch_end(ask: Ask, topic: Topic, *asked: tuple[int, int, int], version: int = 4, replica: int = -1) -> None:

@@ -47,7 +47,8 @@ def produce_lands_at_the_end(ask: Ask) -> None:
 @scenario
 def produce_to_several_partitions(ask: Ask) -> None:
     """A request for several partitions and topics is answered for each of them."""
-    topic, other = ask.topic(3, "a"), ask.topic(1, "b")
+    topic = ask.topic(3, "a")
+    other = ask.topic(1, "b")
     records = one(ask.now)
     send(ask, data(topic, (2, records), (0, records)), data(other, (0, records)))
 

@@ -288,7 +288,8 @@ def session_in_an_old_version(ask: Ask) -> None:
 @scenario
 def session_of_two_topics(ask: Ask) -> None:
     """News of one topic do not bring the other's partitions."""
-    topic, other = ask.topic(1, "a"), ask.topic(1, "b")
+    topic = ask.topic(1, "a")
+    other = ask.topic(1, "b")
     session = Session(ask, 13)
     session.fetch(of(topic), of(other))
     ask.fill(other, 1)

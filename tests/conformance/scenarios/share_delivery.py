@@ -201,7 +201,8 @@ def share_records_deleted(ask: Ask) -> None:
 
 def read_transactions(ask: Ask, isolation: str) -> None:
     group = ShareGroup(ask, isolation_level=isolation)
-    member, writer = group.member(), producer(ask, insists=True)
+    member = group.member()
+    writer = producer(ask, insists=True)
     for commit in (True, False, True, None):
         writer.add(group.topic.name, 0)
         writer.produce(group.topic, b"a", b"b")

@@ -21,7 +21,8 @@ RECORDED_SEEDS = 10
 
 class Sequence:
     def __init__(self, ask: Ask, seed: int) -> None:
-        self.ask, self.random = ask, Random(seed)
+        self.ask = ask
+        self.random = Random(seed)
         self.has_small_window = seed % 2 == 1
         self.group = ShareGroup(
             ask,

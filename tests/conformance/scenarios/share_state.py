@@ -126,7 +126,8 @@ def share_state_empty_requests(ask: Ask) -> None:
 @scenario
 def share_state_generated(ask: Ask) -> None:
     """Overlapping ranges of share state are merged, with the furthest delivery winning."""
-    state, random = State(ask), Random(0)
+    state = State(ask)
+    random = Random(0)
     state.initialize(1, 0)
     for start_offset in range(0, 60, 2):
         first = start_offset + random.randrange(25)

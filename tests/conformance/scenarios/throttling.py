@@ -30,7 +30,8 @@ from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, Fet
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.conformance.asking import Ask, Topic, part, scenario
 
-MUTATIONS, READING = "controller_mutation_rate", "consumer_byte_rate"
+MUTATIONS = "controller_mutation_rate"
+READING = "consumer_byte_rate"
 EXCEEDED = 89
 MANY = 500  # partitions: at one a second it takes minutes until a client may make the next one
 

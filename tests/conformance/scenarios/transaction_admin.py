@@ -29,7 +29,8 @@ def txn_describe_unknown(ask: Ask) -> None:
 @scenario
 def txn_describe_states(ask: Ask) -> None:
     """The states of a transaction from its beginning to its end."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     show(ask, me)
     me.add(topic.name)
     show(ask, me)
@@ -41,7 +42,8 @@ def txn_describe_states(ask: Ask) -> None:
 @scenario
 def txn_list_by_state(ask: Ask) -> None:
     """Transactions in some states; states that there are not are named."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     mine = {"producer_id_filters": [me.id]}
     listed(ask, state_filters=["Ongoing"], **mine)
@@ -53,7 +55,8 @@ def txn_list_by_state(ask: Ask) -> None:
 @scenario
 def txn_list_by_producer(ask: Ask) -> None:
     """Transactions of some producers, in every version."""
-    one, two = producer(ask, "one"), producer(ask, "two")
+    one = producer(ask, "one")
+    two = producer(ask, "two")
     for version in range(3):
         listed(ask, version, producer_id_filters=[one.id, two.id, 1 << 50])
     listed(ask, producer_id_filters=[-1])
@@ -62,7 +65,9 @@ def txn_list_by_producer(ask: Ask) -> None:
 @scenario
 def txn_list_by_duration(ask: Ask) -> None:
     """Transactions that run for longer than a time; those at rest never do."""
-    topic, resting, busy = ask.topic(), producer(ask, "resting"), producer(ask, "busy")
+    topic = ask.topic()
+    resting = producer(ask, "resting")
+    busy = producer(ask, "busy")
     busy.add(topic.name)
     both = [resting.id, busy.id]
     listed(ask, duration_filter=3_600_000, producer_id_filters=both)
@@ -89,7 +94,8 @@ def txn_list_by_a_broken_pattern(ask: Ask) -> None:
 @scenario
 def txn_marker_ends_it(ask: Ask) -> None:
     """An administrator's marker ends a transaction in its partition; its coordinator does not know."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic)
     marker(ask, me, {topic.name: [0]})
@@ -103,14 +109,16 @@ def txn_marker_ends_it(ask: Ask) -> None:
 @scenario
 def txn_marker_for_what_is_not_there(ask: Ask) -> None:
     """Markers for partitions and topics that are not there are refused one by one."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     marker(ask, me, {topic.name: [0, 9], ask.name("nowhere"): [0]})
 
 
 @scenario
 def txn_marker_in_another_epoch(ask: Ask) -> None:
     """A marker in an older epoch than the transaction's is refused; one in a newer epoch ends it."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.init()
     me.add(topic.name)
     me.produce(topic)
@@ -124,7 +132,8 @@ def txn_marker_in_another_epoch(ask: Ask) -> None:
 @scenario
 def txn_marker_of_an_older_coordinator(ask: Ask) -> None:
     """A marker of a coordinator whose epoch is behind is refused."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic)
     for coordinator in (5, 4, -1, 5):
@@ -135,7 +144,8 @@ def txn_marker_of_an_older_coordinator(ask: Ask) -> None:
 @scenario
 def txn_marker_without_a_transaction(ask: Ask) -> None:
     """A marker for a producer that has no transaction in the partition, or was never there."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     marker(ask, me, {topic.name: [0]})
     marker(ask, me, {topic.name: [0]}, commit=True)
     read(ask, topic)
@@ -146,7 +156,8 @@ def txn_marker_without_a_transaction(ask: Ask) -> None:
 @scenario
 def txn_marker_with_a_version(ask: Ask) -> None:
     """A marker that says it is KIP-890's must have a newer epoch than its transaction."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.produce(topic, version=12)
     marker(ask, me, {topic.name: [0]}, version=2, transaction=2)
     read(ask, topic)
@@ -159,7 +170,9 @@ def txn_marker_with_a_version(ask: Ask) -> None:
 @scenario
 def txn_marker_for_positions(ask: Ask) -> None:
     """A marker in the groups' topic makes the positions of its transaction count."""
-    topic, me, group = ask.topic(), producer(ask), ask.name("group")
+    topic = ask.topic()
+    me = producer(ask)
+    group = ask.name("group")
     me.group_ready(group)
     me.add_group(group)
     me.commit_offset(group, topic.name, 5)

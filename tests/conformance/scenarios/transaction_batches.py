@@ -36,7 +36,8 @@ def producers(ask: Ask, topic: Topic) -> Any:
 @alone
 def txn_produce_not_added(ask: Ask) -> None:
     """A batch for a partition that is not in the transaction is refused, in each version's words."""
-    topic, me = ask.topic(2), producer(ask)
+    topic = ask.topic(2)
+    me = producer(ask)
     me.add(topic.name, 0)
     for version in (3, 7, 10, 11):
         me.produce(topic, partition=1, version=version)
@@ -46,7 +47,8 @@ def txn_produce_not_added(ask: Ask) -> None:
 @alone
 def txn_produce_without_a_transaction(ask: Ask) -> None:
     """A batch of the older protocol where no transaction is open, or where it has ended."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.produce(topic, version=9)
     me.add(topic.name)
     me.produce(topic, version=9)
@@ -59,7 +61,8 @@ def txn_produce_without_a_transaction(ask: Ask) -> None:
 @scenario
 def txn_produce_unknown_transaction(ask: Ask) -> None:
     """A batch for a transactional id that nobody knows, in both protocols."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.name = ask.name("unknown")
     for version in (9, 11, 12):
         me.produce(topic, version=version)
@@ -68,7 +71,8 @@ def txn_produce_unknown_transaction(ask: Ask) -> None:
 @scenario
 def txn_produce_foreign_producer(ask: Ask) -> None:
     """A batch of a producer id that is not the transactional id's."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.id += 500_000
     for version in (9, 12):
@@ -78,7 +82,8 @@ def txn_produce_foreign_producer(ask: Ask) -> None:
 @scenario
 def txn_produce_other_epoch(ask: Ask) -> None:
     """A first batch in an older or a newer epoch than the coordinator's is INVALID_PRODUCER_EPOCH."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.init()
     me.add(topic.name)
     for epoch in (me.epoch - 1, me.epoch + 1):
@@ -90,20 +95,23 @@ def txn_produce_other_epoch(ask: Ask) -> None:
 @scenario
 def txn_produce_other_epoch_while_open(ask: Ask) -> None:
     """A batch in an older or a newer epoch where the partition knows the transaction already."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.init()
     me.add(topic.name)
     me.produce(topic)
     sequence = me.sequence
     for epoch in (me.epoch - 1, me.epoch + 1):
-        me.epoch, me.sequence = epoch, sequence
+        me.epoch = epoch
+        me.sequence = sequence
         me.produce(topic)
 
 
 @scenario
 def txn_produce_id_not_looked_at_again(ask: Ask) -> None:
     """Once a transaction is open in a partition, the transactional id of its batches is not looked at."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic)
     me.name = ask.name("unknown")
@@ -113,7 +121,8 @@ def txn_produce_id_not_looked_at_again(ask: Ask) -> None:
 @scenario
 def txn_produce_plain_batch(ask: Ask) -> None:
     """A batch outside of its producer's open transaction is INVALID_TXN_STATE."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic)
     me.produce(topic, transactional=False)
@@ -123,7 +132,8 @@ def txn_produce_plain_batch(ask: Ask) -> None:
 @scenario
 def txn_produce_plain_batch_first(ask: Ask) -> None:
     """A plain batch in a request with a transactional id, where no transaction is open."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.produce(topic, transactional=False, version=9)
     me.produce(topic, transactional=False, version=12)
     show(ask, me)
@@ -132,7 +142,8 @@ def txn_produce_plain_batch_first(ask: Ask) -> None:
 @scenario
 def txn_produce_without_its_id(ask: Ask) -> None:
     """A transactional batch in a request without a transactional id."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     ask.produce(topic, me.batch())
     me.add(topic.name)
     ask.produce(topic, me.batch())
@@ -143,7 +154,8 @@ def txn_produce_without_its_id(ask: Ask) -> None:
 @scenario
 def txn_produce_beside_others(ask: Ask) -> None:
     """Others write on while a transaction is open; read_committed readers wait at its beginning."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     ask.fill(topic, 1)
     me.add(topic.name)
     me.produce(topic)
@@ -159,7 +171,8 @@ def txn_produce_beside_others(ask: Ask) -> None:
 @scenario
 def txn_produce_duplicate(ask: Ask) -> None:
     """A transactional batch sent again is answered with its offset."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic)
     me.sequence = 0
@@ -183,7 +196,8 @@ def txn_produce_first_sequence(ask: Ask) -> None:
 @scenario
 def txn_produce_next_transaction_sequence(ask: Ask) -> None:
     """Sequences go on in the next transaction of the older protocol, and begin again by KIP-890."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     for _ in range(2):
         me.add(topic.name)
         me.produce(topic)
@@ -200,7 +214,8 @@ def txn_produce_next_transaction_sequence(ask: Ask) -> None:
 @alone
 def txn_produce_two_partitions(ask: Ask) -> None:
     """One request with two partitions, of which one is not in the transaction."""
-    topic, me = ask.topic(2), producer(ask)
+    topic = ask.topic(2)
+    me = producer(ask)
     me.add(topic.name, 0)
     for version in (11, 12):
         parts = [PartitionProduceData(index, me.batch()) for index in range(2)]
@@ -213,7 +228,8 @@ def txn_produce_two_partitions(ask: Ask) -> None:
 @scenario
 def txn_produce_to_a_compacted_topic(ask: Ask) -> None:
     """A topic that looks at records refuses those without a key, and a transaction goes on."""
-    topic, me = ask.topic(cleanup_policy="compact"), producer(ask)
+    topic = ask.topic(cleanup_policy="compact")
+    me = producer(ask)
     me.add(topic.name)
     me.produce(topic, b"keyless")
     me.end()
@@ -224,7 +240,8 @@ def txn_produce_to_a_compacted_topic(ask: Ask) -> None:
 @scenario
 def txn_producers_of_a_partition(ask: Ask) -> None:
     """Where a producer's transaction began is told while it is open, and which coordinator ended it afterwards."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     ask.fill(topic, 2)
     me.add(topic.name)
     me.produce(topic, b"a", b"b")
@@ -239,7 +256,9 @@ def txn_producers_of_a_partition(ask: Ask) -> None:
 @scenario
 def txn_open_in_two_partitions(ask: Ask) -> None:
     """An abort reaches every partition of its transaction."""
-    one, two, me = ask.topic(1, "one"), ask.topic(1, "two"), producer(ask)
+    one = ask.topic(1, "one")
+    two = ask.topic(1, "two")
+    me = producer(ask)
     for topic in (one, two):
         me.sequence = 0
         me.produce(topic, version=12)
@@ -252,7 +271,9 @@ def txn_open_in_two_partitions(ask: Ask) -> None:
 @scenario
 def txn_topic_deleted(ask: Ask) -> None:
     """A transaction ends though one of its topics is gone."""
-    one, two, me = ask.topic(1, "one"), ask.topic(1, "two"), producer(ask)
+    one = ask.topic(1, "one")
+    two = ask.topic(1, "two")
+    me = producer(ask)
     me.add(one.name)
     me.add(two.name)
     ask.delete(one)
@@ -264,7 +285,8 @@ def txn_topic_deleted(ask: Ask) -> None:
 @scenario
 def txn_records_deleted_under_it(ask: Ask) -> None:
     """Records are deleted up to behind the beginning of an open transaction."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     ask.fill(topic, 1)
     me.add(topic.name)
     me.produce(topic)

@@ -51,7 +51,8 @@ def txn_end_nothing(ask: Ask) -> None:
 @scenario
 def txn_end_twice(ask: Ask) -> None:
     """The same end again is fine, the other one is INVALID_TXN_STATE."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     for commit in (True, False):
         me.add(topic.name)
         me.end(commit=commit)
@@ -63,7 +64,8 @@ def txn_end_twice(ask: Ask) -> None:
 @scenario
 def txn_end_in_another_epoch(ask: Ask) -> None:
     """An end in an older or a newer epoch is fenced, in each version's words."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.init()
     me.add(topic.name)
     for epoch in (me.epoch - 1, me.epoch + 1):
@@ -76,7 +78,8 @@ def txn_end_in_another_epoch(ask: Ask) -> None:
 @scenario
 def txn_end_by_a_stranger(ask: Ask) -> None:
     """An end by another producer id, for an unknown transactional id, and for none."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.id += 500_000
     for version in (3, 5):
@@ -89,7 +92,8 @@ def txn_end_by_a_stranger(ask: Ask) -> None:
 @scenario
 def txn2_commit(ask: Ask) -> None:
     """By KIP-890 partitions come in with their first batch; each end raises the epoch, which its marker has."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     for value in (b"a", b"b"):
         me.produce(topic, value, version=12)
         show(ask, me)
@@ -102,7 +106,8 @@ def txn2_commit(ask: Ask) -> None:
 @scenario
 def txn2_abort(ask: Ask) -> None:
     """An abort by KIP-890, and a commit behind it."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     for commit in (False, True):
         me.produce(topic, b"a", version=12)
         me.end(commit=commit, version=5)
@@ -123,7 +128,8 @@ def txn2_abort_nothing(ask: Ask) -> None:
 @scenario
 def txn2_commit_nothing(ask: Ask) -> None:
     """By KIP-890 nothing cannot be committed."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.end(version=5)
     me.produce(topic, b"a", version=12)
     me.end(version=5)
@@ -134,7 +140,8 @@ def txn2_commit_nothing(ask: Ask) -> None:
 @scenario
 def txn2_end_repeated(ask: Ask) -> None:
     """An end by KIP-890 whose answer was lost is asked for again in the old epoch; the other end is refused."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     for commit in (True, False):
         me.produce(topic, b"a", version=12)
         epoch = me.epoch
@@ -149,7 +156,8 @@ def txn2_end_repeated(ask: Ask) -> None:
 @scenario
 def txn2_end_too_late(ask: Ask) -> None:
     """An end that comes two transactions late is fenced and touches nothing."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     first = me.epoch
     for _ in range(2):
         me.produce(topic, b"a", version=12)
@@ -166,7 +174,8 @@ def txn2_end_too_late(ask: Ask) -> None:
 @scenario
 def txn2_end_delayed_into_the_next(ask: Ask) -> None:
     """An end of the transaction before, which comes again while the next one is open."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     first = me.epoch
     me.produce(topic, b"a", version=12)
     me.end(version=5)
@@ -180,7 +189,8 @@ def txn2_end_delayed_into_the_next(ask: Ask) -> None:
 @scenario
 def txn_protocols_take_turns(ask: Ask) -> None:
     """Transactions of both protocols by one producer, one after the other."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.produce(topic, b"new", version=12)
     me.end(version=5)
     me.at_rest()
@@ -198,7 +208,8 @@ def txn_protocols_take_turns(ask: Ask) -> None:
 @waiting
 def txn_takes_too_long(ask: Ask) -> None:
     """A transaction beyond its timeout is aborted by its coordinator, and its producer is fenced."""
-    topic, me = ask.topic(), producer(ask, begun=False)
+    topic = ask.topic()
+    me = producer(ask, begun=False)
     me.init(timeout_ms=STALL_MS)
     me.add(topic.name)
     me.produce(topic, b"a")

@@ -12,7 +12,8 @@ from tests.conformance.transacting import producer, read, show
 
 def txn2_end_in_the_last_epoch(ask: Ask) -> None:
     """An end in the last epoch gives the next producer id, also to who asks again; the next transaction goes on."""
-    topic, me = ask.topic(), producer(ask, insists=True)
+    topic = ask.topic()
+    me = producer(ask, insists=True)
     me.use_up_epochs(ask.wire)
     before = me.id, me.epoch
     me.produce(topic, b"a", version=12)

@@ -68,7 +68,8 @@ def txn_id_goes_on_twice(ask: Ask) -> None:
 @scenario
 def txn_id_goes_on_after_another(ask: Ask) -> None:
     """A producer goes on whose transactional id another one took meanwhile: it is fenced, in each version's words."""
-    me, other = producer(ask), producer(ask)
+    me = producer(ask)
+    other = producer(ask)
     for version in (3, 4, 5):
         me.init(version, producer_id=me.id, producer_epoch=0)
     other.init(producer_id=other.id, producer_epoch=other.epoch)
@@ -99,7 +100,9 @@ def txn_id_unknown_with_a_producer(ask: Ask) -> None:
 @scenario
 def txn_id_taken_while_open(ask: Ask) -> None:
     """Who begins while a transaction is open has it aborted first, and is told to come again."""
-    topic, first, second = ask.topic(), producer(ask), producer(ask, begun=True)
+    topic = ask.topic()
+    first = producer(ask)
+    second = producer(ask, begun=True)
     first.epoch = second.epoch
     first.add(topic.name)
     second.init()
@@ -113,7 +116,8 @@ def txn_id_taken_while_open(ask: Ask) -> None:
 @scenario
 def txn_id_goes_on_while_open(ask: Ask) -> None:
     """A producer goes on after an error within its transaction, which is aborted first."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     before = me.epoch
     me.init(producer_id=me.id, producer_epoch=before)
@@ -125,7 +129,8 @@ def txn_id_goes_on_while_open(ask: Ask) -> None:
 @scenario
 def txn_id_after_a_commit(ask: Ask) -> None:
     """Beginning again after a transaction has ended leaves nothing of it to be seen."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.end()
     me.at_rest()

@@ -24,7 +24,9 @@ from tests.support.wire.transactional_producer import Producer
 
 def with_group(ask: Ask, suffix: str = "", *, added: bool = True) -> tuple[Producer, str, Topic]:
     """A producer, a group that its transaction has, and a topic."""
-    me, group, topic = producer(ask, suffix), ask.name(f"group{suffix}"), ask.topic(2, f"topic{suffix}")
+    me = producer(ask, suffix)
+    group = ask.name(f"group{suffix}")
+    topic = ask.topic(2, f"topic{suffix}")
     me.group_ready(group)
     if added:
         me.add_group(group)

@@ -37,7 +37,9 @@ def txn_add(ask: Ask) -> None:
 @scenario
 def txn_add_more(ask: Ask) -> None:
     """Partitions come in one after the other; those that are in already are taken again."""
-    one, two, me = ask.topic(2, "one"), ask.topic(1, "two"), producer(ask)
+    one = ask.topic(2, "one")
+    two = ask.topic(1, "two")
+    me = producer(ask)
     me.add(one.name, 1)
     me.add(one.name, 1)
     me.add(two.name)
@@ -48,7 +50,8 @@ def txn_add_more(ask: Ask) -> None:
 @scenario
 def txn_add_what_is_not_there(ask: Ask) -> None:
     """Where one partition is not there none is added, and the others are OPERATION_NOT_ATTEMPTED."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name, 0, 5)
     me.add(ask.name("nowhere"), 0)
     me.add(topic.name, -1)
@@ -69,7 +72,8 @@ def txn_add_nothing(ask: Ask) -> None:
 @scenario
 def txn_add_in_another_epoch(ask: Ask) -> None:
     """An older epoch and a newer one are fenced, in each version's words."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.init()
     for epoch in (me.epoch - 1, me.epoch + 1):
         me.epoch = epoch
@@ -80,7 +84,8 @@ def txn_add_in_another_epoch(ask: Ask) -> None:
 @scenario
 def txn_add_by_a_stranger(ask: Ask) -> None:
     """A producer id that is not the transactional id's, a transactional id that nobody knows, and an empty one."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.id += 500_000
     me.add(topic.name)
     for name in (ask.name("unknown"), ""):
@@ -91,7 +96,8 @@ def txn_add_by_a_stranger(ask: Ask) -> None:
 @scenario
 def txn_add_after_an_end(ask: Ask) -> None:
     """The next transaction of the older protocol goes on with the same id and epoch."""
-    topic, me = ask.topic(2), producer(ask)
+    topic = ask.topic(2)
+    me = producer(ask)
     for index in range(2):
         me.add(topic.name, index)
         me.end()
@@ -111,7 +117,9 @@ def txn_add_internal_topic(ask: Ask) -> None:
 @scenario
 def txn_add_several_transactions(ask: Ask) -> None:
     """Partitions of several transactions, as a broker adds them: each is answered by itself."""
-    topic, one, two = ask.topic(), producer(ask, "one"), producer(ask, "two")
+    topic = ask.topic()
+    one = producer(ask, "one")
+    two = producer(ask, "two")
     two.epoch += 1
     for version in (4, 5):
         add_several(
@@ -127,7 +135,8 @@ def txn_add_several_transactions(ask: Ask) -> None:
 @scenario
 def txn_verify(ask: Ask) -> None:
     """Whether partitions are in a transaction: those that are not are TRANSACTION_ABORTABLE."""
-    topic, me = ask.topic(2), producer(ask)
+    topic = ask.topic(2)
+    me = producer(ask)
     me.add(topic.name, 0)
     for version in (4, 5):
         add_several(ask, several(me, {topic.name: [0, 1]}, verify=True), version=version)
@@ -137,7 +146,8 @@ def txn_verify(ask: Ask) -> None:
 @scenario
 def txn_verify_without_a_transaction(ask: Ask) -> None:
     """Whether a partition is in a transaction that was never opened, or has ended."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     add_several(ask, several(me, {topic.name: [0]}, verify=True))
     me.add(topic.name)
     me.end()
@@ -148,7 +158,8 @@ def txn_verify_without_a_transaction(ask: Ask) -> None:
 @scenario
 def txn_verify_for_a_stranger(ask: Ask) -> None:
     """Verification for another epoch, another producer id and an unknown transactional id."""
-    topic, me = ask.topic(), producer(ask)
+    topic = ask.topic()
+    me = producer(ask)
     me.add(topic.name)
     me.epoch += 1
     add_several(ask, several(me, {topic.name: [0]}, verify=True))

@@ -53,7 +53,9 @@ def test_without_workers_nothing_is_assigned() -> None:
 
 
 def test_a_running_task_restarts_with_a_newer_committed_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
-    control, context, offsets = Mock(), Mock(), count()
+    control = Mock()
+    context = Mock()
+    offsets = count()
     monkeypatch.setattr(assigned_tasks, "TaskControl", lambda *_: control)
     control.create.side_effect = lambda _name, given, *_: Mock(given=given, stopping=Mock(is_requested=False))
     context.statuses.state.latest.return_value = None

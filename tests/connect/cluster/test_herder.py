@@ -169,7 +169,8 @@ def test_writers_do_not_overwrite_each_other(rig: ConnectRig) -> None:
 def test_waiting_changes_share_a_transaction_but_not_their_errors(rig: ConnectRig) -> None:
     with member(rig.connection) as one, ThreadPoolExecutor(6) as pool:
         store = one.herder._context.store
-        is_writing, may_end = threading.Event(), threading.Event()
+        is_writing = threading.Event()
+        may_end = threading.Event()
 
         def hold(_state: ConfigState) -> list[TopicRecord]:
             is_writing.set()

@@ -32,7 +32,8 @@ def meaning(state: ConfigState) -> object:
 
 
 def random_change(dice: Random, state: ConfigState) -> list[TopicRecord]:
-    name, text = dice.choice(NAMES), str(dice.random())
+    name = dice.choice(NAMES)
+    text = str(dice.random())
     target = dice.choice([TaskState.RUNNING, TaskState.PAUSED, TaskState.STOPPED])
     if name not in state.connectors:
         return [records.target_record(name, target), records.connector_record(name, {"x": text})]
@@ -49,7 +50,8 @@ def random_change(dice: Random, state: ConfigState) -> list[TopicRecord]:
 
 def test_compaction_changes_nothing_that_runs() -> None:
     for seed in range(150):
-        dice, state = Random(seed), ConfigState()
+        dice = Random(seed)
+        state = ConfigState()
         log: list[tuple[int, TopicRecord]] = []
         for _ in range(dice.randint(1, 40)):
             for record in random_change(dice, state):
@@ -114,7 +116,8 @@ def test_malformed_records_are_skipped(value: bytes, caplog: pytest.LogCaptureFi
 
 
 def test_a_late_status_does_not_hide_the_owners() -> None:
-    state, key = StatusState(), task_key(TaskId("a", 0))
+    state = StatusState()
+    key = task_key(TaskId("a", 0))
     owners = Status(TaskState.RUNNING, None, "new:8083", 9, None, StatusDetails("new"))
     late = Status(TaskState.FAILED, "fenced", "old:8083", 3, None, StatusDetails("old"))
     for status in (owners, late):

@@ -15,7 +15,8 @@ from tests.connect.converters.test_type_headers import PRICE, changes
 from tests.connect.sql.conftest import Target
 
 PLAIN = converters("plain JSON")
-AT, AT_MS = datetime(2024, 5, 6, tzinfo=UTC), 1_714_953_600_000
+AT = datetime(2024, 5, 6, tzinfo=UTC)
+AT_MS = 1_714_953_600_000
 COLUMNS = {"at": (Schema("timestamp"), AT), "price": (PRICE, Decimal("12.34"))}
 WITH_SECONDS = UNWRAP | {"transforms": "unwrap,own"}
 WITH_SECONDS |= {"transforms.own.type": "python:tests.support.apps.transform_functions:with_seconds"}

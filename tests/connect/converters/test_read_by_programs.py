@@ -28,7 +28,8 @@ from tests.connect.matrices import prove_off_diagonal
 
 FORMATS = {"AvroConverter": "avro", "ProtobufConverter": "protobuf", "JsonSchemaConverter": "json-schema"}
 FORMATS["MessagePackConverter"] = "msgpack"
-DAY, MOMENT = date(2026, 3, 1), datetime(2026, 3, 1, 8, 30, 0, 5, UTC)
+DAY = date(2026, 3, 1)
+MOMENT = datetime(2026, 3, 1, 8, 30, 0, 5, UTC)
 COLUMNS = {
     "day": (schemas.DATE, 20513),
     "at": (schemas.MICRO_TIMESTAMP, 1772353800000005),
@@ -169,7 +170,8 @@ def test_a_value_that_its_field_cannot_hold_is_rejected(column: Any, kind: type,
     ],
 )
 def test_a_column_fits_its_natural_type(column: Any, text: str | None, kind: Any, expected: Any) -> None:
-    [record], row = encoded(changes({"c": column}), {}), msgspec.defstruct("Row", [("c", kind)])
+    [record] = encoded(changes({"c": column}), {})
+    row = msgspec.defstruct("Row", [("c", kind)])
     texts = [("moldau.texts", msgspec.json.encode({"c": ["", text]}))] if text else []
     record = msgspec.structs.replace(record, headers=[*record.headers, *texts])
     assert results([record], row)[0].decode(row) == row(expected)

@@ -135,7 +135,8 @@ def same_as_with_schemas(source: Source, table: str, capture: Settings, sink: Se
 
 @pytest.mark.parametrize("converter", CONVERTERS)
 def test_every_converter_gives_the_same_copy(source: Source, converter: str, registry: str) -> None:
-    own, existing = converters(converter, registry), table_name("existing", converter)
+    own = converters(converter, registry)
+    existing = table_name("existing", converter)
     source.sql(source.like.format(existing))
     assert source.copy(existing, own, CONFLUENT | own) == source.rows("every_type")
     same_as_with_schemas(source, table_name("created", converter), {}, DEBEZIUM, own)
@@ -156,13 +157,16 @@ RENAME |= {"transforms.back.type": "ReplaceField$Value", "transforms.back.rename
 def test_transforms_on_either_side_keep_types_and_nulls(
     source: Source, converter: str, side: str, registry: str
 ) -> None:
-    own, table = converters(converter, registry), table_name("flat", side, converter)
+    own = converters(converter, registry)
+    table = table_name("flat", side, converter)
     rename = {name: value for name, value in RENAME.items() if ".rename." in name}
     back = {name: value for name, value in RENAME.items() if ".back." in name}
     if side == "source":
-        capture, sink = UNWRAP | rename | {"transforms": "unwrap,rename"}, back | {"transforms": "back"}
+        capture = UNWRAP | rename | {"transforms": "unwrap,rename"}
+        sink = back | {"transforms": "back"}
     else:
-        capture, sink = {}, UNWRAP | RENAME | {"transforms": "unwrap,rename,back"}
+        capture = {}
+        sink = UNWRAP | RENAME | {"transforms": "unwrap,rename,back"}
     source.sql(source.like.format(table))
     assert source.copy(table, capture | own, DEBEZIUM | sink | own) == source.rows("every_type")
 
@@ -190,7 +194,8 @@ def test_a_flattened_time_without_types_is_milliseconds_only_for_a_column_with_t
 def test_the_fast_path_sends_the_same_headers(
     postgresql: Source, database: Database, rig: ConnectRig, converter: str
 ) -> None:
-    own, table = converters(converter), table_name("fast", converter)
+    own = converters(converter)
+    table = table_name("fast", converter)
     capture = {"name": table, "connector.class": "PostgresConnector", **database.settings, **own, "slot.name": table}
     capture |= {"table.include.list": "public.every_type", "interval.handling.mode": "string"}
     database.run(postgresql.like.format(table))

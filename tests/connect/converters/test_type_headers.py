@@ -57,7 +57,8 @@ def changes(columns: Columns, key: Sequence[str] = ("id",), *, deletes: bool = F
     connector = PostgresSource(
         "c", {name: value for name, value in CAPTURE.items() if name not in ("name", "connector.class")}
     )
-    table, row = TableId("public", "t"), [value for _, value in columns.values()]
+    table = TableId("public", "t")
+    row = [value for _, value in columns.values()]
     events = TableEvents(connector, table, [Column(name, schema) for name, (schema, _) in columns.items()], key, SOURCE)
     source = source_info(connector, table, Provenance(1, 2), 3)
     return [*events.create(row, source), *(events.delete(row, source) if deletes else ())]
@@ -98,7 +99,8 @@ def test_no_header_is_sent_if_it_is_turned_off_or_not_needed(settings: dict[str,
 
 def test_the_header_leaves_the_key_and_the_value_as_they_were() -> None:
     records = changes({"price": (PRICE, Decimal("1.50")), "mask": (schemas.bits(9), BitString(b"\1", 4))})
-    with_header, without = encoded(records, {})[0], encoded(records, NO_TYPES)[0]
+    with_header = encoded(records, {})[0]
+    without = encoded(records, NO_TYPES)[0]
     assert (with_header.key, with_header.value) == (without.key, without.value)
     assert json.loads(without.value)["after"] == {"id": 7, "price": 1.5, "mask": "AQ=="}
 
@@ -263,10 +265,8 @@ MIGRATIONS = [
 @pytest.mark.slow
 @pytest.mark.parametrize("converter", prove_after_first(WITH_REGISTRY))
 def test_migrations_pass_a_registry_on_which_no_level_was_set(converter: str, registry: str) -> None:
-    own, records = (
-        converters(converter, registry),
-        [*changes(BEFORE), *(record for step in MIGRATIONS for record in step)],
-    )
+    own = converters(converter, registry)
+    records = [*changes(BEFORE), *(record for step in MIGRATIONS for record in step)]
     read = decoded(encoded(records, own), DEBEZIUM | own)
     assert [(record.key, record.value["after"]) for record in read] == [
         (record.key, record.value["after"]) for record in records

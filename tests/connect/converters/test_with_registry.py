@@ -156,7 +156,8 @@ def test_a_value_is_never_changed_to_fit(new: New, kind: str, value: Any, proble
 
 @formats
 def test_a_required_field_needs_a_value_or_a_default(new: New, kind: str) -> None:
-    converter, schema = new(kind), _struct(id=Schema("int32"), n=Schema("int32", default=7))
+    converter = new(kind)
+    schema = _struct(id=Schema("int32"), n=Schema("int32", default=7))
     assert converter.decode(converter.encode({"id": 1}, schema)).value == {"id": 1, "n": 7}
     with pytest.raises(ConversionFailed, match="id: the value is null, but its schema is not optional"):
         converter.encode({"n": 1}, schema)
@@ -309,7 +310,8 @@ def test_unions_and_enums_that_were_read_can_be_written(registry: str, new: New,
 def test_a_type_that_is_used_many_times_is_converted_once(registry: str, new: New, kind: str) -> None:
     """Each level uses the one below it twice, so there are 2**40 paths."""
     avro: Any = "int"
-    protobuf, definitions = "message T0 {}", {"T0": {"type": "integer"}}
+    protobuf = "message T0 {}"
+    definitions = {"T0": {"type": "integer"}}
     for level in range(1, 41):
         again = f"T{level - 1}" if level > 1 else "int"
         fields = [{"name": "a", "type": ["null", avro]}, {"name": "b", "type": ["null", again]}]
@@ -363,7 +365,8 @@ def test_objects_without_a_schema_share_one_that_grows(registry: str, new: New, 
 
 @any_format
 def test_ever_new_fields_give_a_bounded_number_of_versions(registry: str, new: New, kind: str) -> None:
-    chance, converter = random.Random(23), new(kind, moldau_inferred_fields_max="5")
+    chance = random.Random(23)
+    converter = new(kind, moldau_inferred_fields_max="5")
     values = [{f"k{chance.randrange(50)}": chance.choice(["a", "b"]) for _ in range(2)} for _ in range(100)]
     records = [converter.encode(value, None) for value in values[:50]] + list(converter.encode_all(values[50:]))
     found = [_present(converter.decode(record).value) for record in records]
@@ -441,7 +444,8 @@ def test_a_source_counts_what_a_named_schema_lacks_of_reshaped_log_records(
     good = LOG_LINE | {"level": "notice", "pid": None, "user": {"id": 1, "name": "ann"}}
     values = [good, good | {"user": "no struct"}, good]  # the bad one makes the batch be encoded twice
     batch = SameKeyRecords("t", "web1", values) if has_same_key else [SourceRecord("t", value) for value in values]
-    config, task = validate_config(given, WorkerSettings({})), WorkerTask("journal-0", print, Backoff(1, 1))
+    config = validate_config(given, WorkerSettings({}))
+    task = WorkerTask("journal-0", print, Backoff(1, 1))
     with config.open_converters({}):
         records, failed = SourceConversion(config, task).convert(batch)
     assert [new("AVRO").decode(record.value).value for record in records] == [{"text": "a", "user": {"id": 1}}] * 2

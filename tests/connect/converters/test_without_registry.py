@@ -284,7 +284,8 @@ def test_types_that_kafka_connect_lacks_keep_their_digits(decimals: str) -> None
         "names": Schema("map", keys=Schema("int32"), items=Schema("string")),
     }
     value = {"free": Decimal("1.230"), "at": datetime(2026, 3, 1, 0, 0, 0, 1, UTC), "names": {1: "a"}}
-    converter, schema = JsonConverter({"decimal.format": decimals}), Schema("struct", fields=fields)
+    converter = JsonConverter({"decimal.format": decimals})
+    schema = Schema("struct", fields=fields)
     written = converter.encode(value, schema)
     assert b'{"free":"1.230","at":"2026-03-01T00:00:00.000001Z","names":[[1,"a"]]}' in (written or b"")
     assert repr(converter.decode(written)) == repr(Converted(value, schema))

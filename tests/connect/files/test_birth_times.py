@@ -54,7 +54,8 @@ def test_a_later_file_in_the_same_inode_is_read_from_its_start(
     birth_us: int | None,
     expected: list[str],
 ) -> None:
-    topics, folder = MemoryTopics(), tmp_path / "logs"
+    topics = MemoryTopics()
+    folder = tmp_path / "logs"
     folder.mkdir()
     (folder / "monday.log").write_text(TEXT)
     monkeypatch.setattr(generations, "birth_time_us", lambda _file: 1)

@@ -32,7 +32,8 @@ ROWS = [{"id": "1", "user": "ann"}, {"id": "2", "user": "bob"}]
 
 def read(path: Path, content: str | bytes, settings: dict[str, str]) -> tuple[list[Any], Counter[str]]:
     path.write_bytes(content.encode() if isinstance(content, str) else content)
-    topics, source = MemoryTopics(), FileSource("c", {"file": str(path), "topic": "t", **settings})
+    topics = MemoryTopics()
+    source = FileSource("c", {"file": str(path), "topic": "t", **settings})
     topics.run(source)
     return [record.value for record in topics.records], source.counts
 
@@ -98,7 +99,8 @@ def test_merged_cells_above_the_header_are_a_title(tmp_path: Path) -> None:
 
 
 def test_a_file_that_grows_line_by_line_with_restarts(tmp_path: Path) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     for line in ("", "sep=;", "Users of March", "", "id;user", "1;ann", "2;bob"):
         with path.open("a") as file:
             file.write(f"{line}\n")
@@ -143,12 +145,14 @@ def test_a_stray_quote_costs_only_its_line(tmp_path: Path) -> None:
 
 
 def test_rows_are_the_same_wherever_blocks_end() -> None:
-    rng, table = random.Random(1), parser_of({"parser": "csv", "parser.csv.columns": "a,b,c"}).table
+    rng = random.Random(1)
+    table = parser_of({"parser": "csv", "parser.csv.columns": "a,b,c"}).table
     for _ in range(200):
         rows = [["".join(rng.choices('x\n,"', k=rng.randrange(5))) for _ in range(3)] for _ in range(5)]
         written = io.StringIO()
         csv.writer(written, lineterminator="\n").writerows(rows)
-        assembler, texts = CsvRowAssembler(0, table_of=lambda _: table), []
+        assembler = CsvRowAssembler(0, table_of=lambda _: table)
+        texts = []
         rest = LineBlock("a", "1", written.getvalue().encode(), 0)
         while rest.data:
             block, rest = rest.cut(rng.randint(1, 4))
@@ -184,7 +188,8 @@ def test_plain_data_rejects_the_settings_of_logs(settings: dict[str, str]) -> No
 
 def run(topics: MemoryTopics, path: Path, settings: dict[str, str] = CSV, *, once: bool = False) -> list[Any]:
     """The values that a new start finds."""
-    before, source = len(topics.records), FileSource("c", {"file": str(path), "topic": "t", **settings})
+    before = len(topics.records)
+    source = FileSource("c", {"file": str(path), "topic": "t", **settings})
     source.once = once
     topics.run(source)
     return [record.value for record in topics.records[before:]]
@@ -203,7 +208,8 @@ def run(topics: MemoryTopics, path: Path, settings: dict[str, str] = CSV, *, onc
 def test_a_truncated_file_without_a_header_keeps_its_columns(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, first: str, delimiter: str, settings: dict[str, str]
 ) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text(first)
     run(topics, path, CSV | settings)
     values = []
@@ -227,7 +233,8 @@ def test_a_truncated_file_without_a_header_keeps_its_columns(
 def test_a_new_header_replaces_the_earlier_one(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, first: str, second: str, row: Any, warning: str | None
 ) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text(first)
     run(topics, path)
     caplog.clear()
@@ -237,7 +244,8 @@ def test_a_new_header_replaces_the_earlier_one(
 
 
 def test_a_header_that_only_later_rows_reveal_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text("Users of March\nid;user\n")
     run(topics, path)
     path.write_text("Users of March\nid;user\n1;ann\n2;bob\n")
@@ -255,8 +263,10 @@ def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) 
 @pytest.mark.slow
 @pytest.mark.parametrize(("in_place", "restarts"), prove_off_diagonal([True, False], [False, True]))
 def test_an_export_is_read_again_if_any_row_has_changed(tmp_path: Path, in_place: bool, restarts: bool) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
-    source, counts = FileSource("c", {"file": str(path), "topic": "t", **CSV}), []
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
+    source = FileSource("c", {"file": str(path), "topic": "t", **CSV})
+    counts = []
     source.start(Positions())
     for price, count in ((100, 1000), (100, 1000), (999, 1000), (100, 1000), (100, 1002), (555, 1003)):
         export(path, price, count, in_place=in_place)
@@ -269,7 +279,8 @@ def test_an_export_is_read_again_if_any_row_has_changed(tmp_path: Path, in_place
 
 
 def test_a_crash_within_an_export_repeats_no_row(tmp_path: Path) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     export(path, 100)
     topics.run(FileSource("c", {"file": str(path), "topic": "t", "batch.size": "100", **CSV}), batches=3)
     run(topics, path)
@@ -281,7 +292,8 @@ def test_a_crash_within_an_export_repeats_no_row(tmp_path: Path) -> None:
     "added", [{}, {"header": "sep=,\nid,user", "checked": 14, "checksum": zlib.crc32(b"id,user\n1,ann\n")}]
 )
 def test_offsets_with_and_without_header_and_checksum_are_resumed(tmp_path: Path, added: dict[str, Any]) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text("id,user\n1,ann\n2,bob\n")
     generation = f"{path.stat().st_dev:x}-{path.stat().st_ino:x}-14-{zlib.crc32(path.read_bytes()[:14]):08x}"
     offset = {"position": 14, "line": 8, "check": zlib.crc32(b"1,ann\n"), "seen": 1}
@@ -290,7 +302,8 @@ def test_offsets_with_and_without_header_and_checksum_are_resumed(tmp_path: Path
 
 
 def test_a_line_that_once_reads_too_early_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text("id,user\n1,a")
     assert run(topics, path, once=True) == [{"id": "1", "user": "a"}]
     assert "may be incomplete" in caplog.text
@@ -303,7 +316,8 @@ def test_a_line_that_once_reads_too_early_is_reported(tmp_path: Path, caplog: py
 def test_an_old_line_that_only_gets_its_end_is_not_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, content: str
 ) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_bytes(content.encode())
     os.utime(path, (1000, 1000))
     run(topics, path, once=True)
@@ -312,7 +326,9 @@ def test_an_old_line_that_only_gets_its_end_is_not_reported(
 
 
 def test_a_recent_last_line_can_be_left_for_the_next_run(tmp_path: Path) -> None:
-    topics, path, settings = MemoryTopics(), tmp_path / "a.csv", CSV | {"last.line.wait.ms": "3600000"}
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
+    settings = CSV | {"last.line.wait.ms": "3600000"}
     path.write_text("id,user\n1,ann\n2,b")
     assert run(topics, path, settings, once=True) == ROWS[:1]
     path.write_text("id,user\n1,ann\n2,bob")
@@ -335,7 +351,9 @@ def test_a_running_source_reads_a_last_line_after_the_wait(tmp_path: Path) -> No
 def test_a_later_header_names_the_rows_after_it_also_after_a_restart(
     tmp_path: Path, lines: list[str], stop_after: int, batch_size: str
 ) -> None:
-    topics, path, rows = MemoryTopics(), tmp_path / "a.csv", []
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
+    rows = []
     for count in (stop_after, len(lines)):
         path.write_text("".join(f"{line}\n" for line in lines[:count]))
         rows += run(topics, path, CSV | {"batch.size": batch_size}, once=True)
@@ -343,7 +361,8 @@ def test_a_later_header_names_the_rows_after_it_also_after_a_restart(
 
 
 def test_a_later_header_may_add_columns_and_outlasts_a_truncation(tmp_path: Path) -> None:
-    topics, path = MemoryTopics(), tmp_path / "a.csv"
+    topics = MemoryTopics()
+    path = tmp_path / "a.csv"
     path.write_text("id,user\n1,ann\nid,city,user\n2,Brno,bob\n")
     assert run(topics, path, once=True) == [ROWS[0], ROWS[1] | {"city": "Brno"}]
     path.write_text("3,Linz,eve\n")
@@ -352,7 +371,8 @@ def test_a_later_header_may_add_columns_and_outlasts_a_truncation(tmp_path: Path
 
 @pytest.mark.parametrize(("start", "warnings"), [("beginning", 0), ("end", 1)])
 def test_a_skipped_part_that_may_have_further_headers_is_reported(tmp_path, caplog, start, warnings):
-    path, topics = tmp_path / "users.csv", MemoryTopics()
+    path = tmp_path / "users.csv"
+    topics = MemoryTopics()
     path.write_text("id,user\n1,ann\nuser,id\nbob,2\n")
     for row in ("", "eve,3\n", "joe,4\n"):
         with path.open("a") as file:
@@ -363,7 +383,9 @@ def test_a_skipped_part_that_may_have_further_headers_is_reported(tmp_path, capl
 
 @pytest.mark.parametrize(("later_ms", "is_compared"), [(1, False), (1000, True)])
 def test_a_large_export_that_grows_in_place_is_compared_after_a_pause(tmp_path, later_ms, is_compared):
-    path, rows, files = tmp_path / "users.csv", b"1,ann\n" * 200_000, OsLogFiles()
+    path = tmp_path / "users.csv"
+    rows = b"1,ann\n" * 200_000
+    files = OsLogFiles()
     checksums = ContentChecksums({"g": Checksum(len(rows), zlib.crc32(rows))})
     matches = []
     for content, modified_ms in ((rows, 0), (b"2" + rows[1:] + b"3,eve\n", later_ms)):

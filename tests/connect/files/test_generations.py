@@ -13,7 +13,8 @@ OFFSET = {"position": 8, "line": 4, "check": 2518091892, "seen": 1798246533757}
 
 
 def test_a_stored_offset_continues_in_the_rotated_file(tmp_path: Path) -> None:
-    log, topics = tmp_path / "a.log", MemoryTopics()
+    log = tmp_path / "a.log"
+    topics = MemoryTopics()
     topics.positions.set({"filename": str(log), "generation": GENERATION}, OFFSET)
     (tmp_path / "a.log.1").write_text("one\ntwo\nthree\n")
     log.write_text("four\n")

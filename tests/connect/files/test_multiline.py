@@ -57,7 +57,8 @@ def test_an_event_that_is_too_long_is_not_held_back() -> None:
 
 def test_a_held_event_whose_line_end_was_passed_over_is_not_lost() -> None:
     joiner = MultilineAssembler(1000, begins=re.compile("^E").search)
-    first, second = LineBlock("a", "g", b"E1", 0), LineBlock("a", "g", b"E2\n", 3)
+    first = LineBlock("a", "g", b"E1", 0)
+    second = LineBlock("a", "g", b"E2\n", 3)
     assert joiner.whole(first, 0) == []
     assert joiner.whole(second, 0) == [first]
     assert joiner.overdue(1000) == [second]
@@ -79,7 +80,9 @@ def test_each_line_of_a_long_event_is_looked_at_once() -> None:
             self.looks += 1
             return text.startswith("E")
 
-    begins, start, found = Counted(), 0, []
+    begins = Counted()
+    start = 0
+    found = []
     joiner = MultilineAssembler(1000, begins=begins.search)
     for line in (b"E1\n", *[b" more\n"] * 200, b"E2\n"):
         found += joiner.whole(LineBlock("a", "g", line, start), 0)
@@ -96,7 +99,8 @@ def test_a_line_that_comes_in_two_pieces_begins_one_event() -> None:
 
 
 def test_the_last_event_of_a_rotation_precedes_the_new_files_events(tmp_path: Path) -> None:
-    log, topics = tmp_path / "a.log", MemoryTopics()
+    log = tmp_path / "a.log"
+    topics = MemoryTopics()
     settings = {"file": str(log), "topic": "t", "multiline.start": "^E", "multiline.wait.ms": "0"}
     log.write_text("E1\n")
     topics.run(FileSource("c", settings))

@@ -31,7 +31,8 @@ def test_excluded_names_paths_and_folders(tmp_path: Path, caplog: pytest.LogCapt
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 def test_only_the_first_start_begins_at_the_end(tmp_path: Path, encoding: str) -> None:
-    topics, settings = MemoryTopics(), {"file": f"{tmp_path}/*.log", "read_from": "end"}
+    topics = MemoryTopics()
+    settings = {"file": f"{tmp_path}/*.log", "read_from": "end"}
     append(tmp_path / "a.log", "old\n" * 30_000 + "being writ", encoding)
     (tmp_path / "empty.log").touch()
     assert read(topics, **settings) == []
@@ -57,7 +58,8 @@ def test_a_crash_while_the_ends_are_stored_loses_nothing(tmp_path: Path, batches
 
 
 def test_an_old_file_is_read_once_it_grows(tmp_path: Path) -> None:
-    topics, settings = MemoryTopics(), {"file": str(tmp_path), "ignore_older_ms": "3600000"}
+    topics = MemoryTopics()
+    settings = {"file": str(tmp_path), "ignore_older_ms": "3600000"}
     append(tmp_path / "old.log", "old\nwithout an end")
     os.utime(tmp_path / "old.log", (1000, 1000))
     append(tmp_path / "new.log", "new\n")

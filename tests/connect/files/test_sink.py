@@ -54,7 +54,8 @@ def test_an_unwritable_file_is_a_bad_setting(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_rotated_or_deleted_file_is_created_again(tmp_path: Path, is_deleted: bool) -> None:
-    path, old = tmp_path / "out", tmp_path / "out.1"
+    path = tmp_path / "out"
+    old = tmp_path / "out.1"
     sink = FileSink("out", {"file": str(path)})
     sink.start()
     sink.put([SinkRecord("lines", 0, 0, None, "a")])

@@ -105,7 +105,8 @@ def test_a_rotated_rest_comes_before_the_new_file_though_that_came_later(tmp_pat
 
 
 def test_it_goes_on_where_kafka_connect_ended(tmp_path: Path) -> None:
-    log, topics = tmp_path / "a.log", MemoryTopics()
+    log = tmp_path / "a.log"
+    topics = MemoryTopics()
     log.write_text("one\ntwo\nthree\n")
     topics.positions.set({"filename": str(log)}, {"position": 8})
     assert read(topics, file=str(log)) == ["three"]
@@ -341,7 +342,8 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "encoding"), prove_off_diagonal([70_000, 3], ["utf-8", "utf-16"]))
 def test_lines_may_end_with_cr_alone(tmp_path: Path, encoding: str, count: int) -> None:
-    log, topics = tmp_path / "app.log", MemoryTopics()
+    log = tmp_path / "app.log"
+    topics = MemoryTopics()
     lines = ["", *(f"line {number}" for number in range(count))]
     for written, new in ((lines, lines), ([*lines, "more"], ["more"]), ([*lines, "more", "", "end"], ["", "end"])):
         log.write_bytes("".join(f"{line}\r" for line in written).encode(encoding))
@@ -355,7 +357,8 @@ def test_events_may_have_lines_that_end_with_cr(tmp_path: Path) -> None:
 
 
 def test_a_cr_is_text_in_a_file_with_line_feeds(tmp_path: Path) -> None:
-    log, topics = tmp_path / "app.log", MemoryTopics()
+    log = tmp_path / "app.log"
+    topics = MemoryTopics()
     log.write_bytes(b"start\n10%\r50%\r")
     assert read(topics, file=str(log)) == ["start"]
     log.write_bytes(b"start\n10%\r50%\rdone\n")
@@ -388,7 +391,8 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 def test_deleting_a_file_that_was_seen_to_be_complete_is_no_loss(
     tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture, idle_s: int, gap_s: int, warnings: int
 ) -> None:
-    log, stored = tmp_path / "app.log", Positions()
+    log = tmp_path / "app.log"
+    stored = Positions()
     clock.append(log, "one")
 
     def started() -> FileSource:
@@ -415,7 +419,8 @@ def test_a_file_deleted_while_stopped_is_reported_once_for_each_absence(
     tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "logs").mkdir()
-    log, topics = tmp_path / "logs/app.log", MemoryTopics()
+    log = tmp_path / "logs/app.log"
+    topics = MemoryTopics()
     clock.append(log, "one")
     assert read(topics, file=str(log)) == ["one"]
     for absences in (1, 2):
@@ -439,7 +444,8 @@ def test_a_file_deleted_while_stopped_is_reported_once_for_each_absence(
 def test_a_rotation_that_was_never_seen_is_read_or_named(
     tmp_path: Path, clock: Clock, caplog: pytest.LogCaptureFixture, names: tuple[str, ...]
 ) -> None:
-    log, topics = tmp_path / "app.log", MemoryTopics()
+    log = tmp_path / "app.log"
+    topics = MemoryTopics()
     clock.append(tmp_path / "app-unrelated.log", "older")
     clock.append(log, "a first line that is long enough to identify the file")
     read(topics, file=str(log))
@@ -459,7 +465,8 @@ def test_a_rotation_that_was_never_seen_is_read_or_named(
 def test_a_file_that_began_and_rotated_while_stopped_is_read_whole(
     tmp_path: Path, clock: Clock, has_other: bool
 ) -> None:
-    log, topics = tmp_path / "app.log", MemoryTopics()
+    log = tmp_path / "app.log"
+    topics = MemoryTopics()
     clock.append(tmp_path / "app.log.9", "from before the first start")
     if has_other:
         clock.append(tmp_path / "other.log", "other")

@@ -18,12 +18,14 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.external
 
-ROUNDS, EACH = amount("journal_kills", test=1, prove=3), 3000
+ROUNDS = amount("journal_kills", test=1, prove=3)
+EACH = 3000
 
 
 @pytest.mark.timeout(600)
 def test_each_record_arrives_once_through_kill_9(rig: ConnectRig, tmp_path: Path) -> None:
-    journal, node = Journal(tmp_path), Node(tmp_path)
+    journal = Journal(tmp_path)
+    node = Node(tmp_path)
     common = {"topic": "lines", "node": "north", "batch.size": "50", "transaction.boundary": "poll"}
     for name, settings in (("JournaldSource", journal.settings), ("FileStreamSource", node.settings)):
         (tmp_path / f"{name}.json").write_text(json.dumps({"name": name, "connector.class": name} | settings | common))

@@ -38,7 +38,8 @@ def test_the_last_entry_of_each_open_sequence_is_stored() -> None:
 
 
 def test_each_flush_has_its_own_mark() -> None:
-    offset, later = JournalOffset(), CURSOR.replace("m=1c9c380", "m=1c9c390")
+    offset = JournalOffset()
+    later = CURSOR.replace("m=1c9c380", "m=1c9c390")
     offset.runtime.note("a", CURSOR)
     offset.runtime.note("", later)
     stored = offset.position()
@@ -55,7 +56,8 @@ def test_the_time_of_a_files_last_entry_is_stored() -> None:
 
 
 def test_a_missing_file_is_forgotten_after_a_day_unless_all_are_missing() -> None:
-    offset, now_ms = JournalOffset(WITH_FILES), 1795000000000 + DAY_MS
+    offset = JournalOffset(WITH_FILES)
+    now_ms = 1795000000000 + DAY_MS
     assert offset.note_present([], now_ms) == 1
     assert str(offset.position()["files"]).count(",") == 2
     assert offset.note_present(["a" * 32], now_ms) == 0

@@ -121,7 +121,8 @@ class TestJournaldSource(SourceContract):
     def test_it_reads_on_while_it_runs(self) -> None:
         self.journal.say(0)
         self.journal.say(1)
-        source, numbers = JournaldSource("c", self.settings()), list[int]()
+        source = JournaldSource("c", self.settings())
+        numbers = list[int]()
 
         def has_read(count: int) -> bool:
             batch = source.poll(0.1)
@@ -254,7 +255,8 @@ def test_more_files_than_runs_are_all_read(journal: Journal, monkeypatch: pytest
 def test_entries_that_journald_moves_from_run_to_var_are_not_read_again(
     journal: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    journal.settings, machine = {"topic": "t"}, "0" * 32
+    journal.settings = {"topic": "t"}
+    machine = "0" * 32
     for setting, folder in (("RUNTIME_FOLDER", "run"), ("PERSISTENT_FOLDER", "var")):
         monkeypatch.setattr(journald, setting, str(journal.folder / folder))
         (journal.folder / folder / machine).mkdir(parents=True)
@@ -272,7 +274,8 @@ def test_entries_that_journald_moves_from_run_to_var_are_not_read_again(
 def test_a_flush_between_named_files_repeats_and_loses_nothing(journal: Journal, layout: str, read_from: str) -> None:
     pattern = f"{journal.folder}/{layout.format('*')}/*.journal"
     journal.settings = {"topic": "t", "journal.files": pattern, "read.from": read_from}
-    runtime, persistent = layout.format("run"), layout.format("var")
+    runtime = layout.format("run")
+    persistent = layout.format("var")
     journal.say_in_one_boot(f"{runtime}/system", "10", "20a", "20b")
     assert journal.messages() == (["10", "20a", "20b"] if read_from == "beginning" else [])
     journal.say_in_one_boot(f"{persistent}/system", "10", "20a")
@@ -452,7 +455,8 @@ sys.stdin.read()
 
 @pytest.mark.parametrize("count", [0, 1, 3, 4])
 def test_a_restored_file_gives_its_new_entries(tmp_path: Path, count: int, caplog: pytest.LogCaptureFixture) -> None:
-    journal, path = Journal(tmp_path), tmp_path / "system.journal"
+    journal = Journal(tmp_path)
+    path = tmp_path / "system.journal"
     journal.say(1, 2)
     snapshot = path.read_bytes()
     journal.say(3, 4, 5)
@@ -482,7 +486,8 @@ def test_dockers_parts_are_joined_also_within_a_character(tmp_path: Path, caplog
         marks = {"ID": line, "ORDINAL": str(ordinal), "LAST": last}
         return [("MESSAGE", text), *((f"CONTAINER_PARTIAL_{name}", value) for name, value in marks.items())]
 
-    journal, text = Journal(tmp_path), "5 € paid".encode()
+    journal = Journal(tmp_path)
+    text = "5 € paid".encode()
     journal.write(
         [part("a", 1, text[:3]), [("MESSAGE", "other")], part("a", 2, text[3:], "true"), part("b", 1, b"cut")]
     )

@@ -51,7 +51,10 @@ def random_value(rng: random.Random, depth: int = 0) -> Any:
 def test_values_survive_any_cut_of_the_stream() -> None:
     rng = random.Random(5)
     values = [random_value(rng) for _ in range(100)]
-    data, stream, found, at = b"".join(map(encode, values)), StreamSplitter(1 << 20), [], 0
+    data = b"".join(map(encode, values))
+    stream = StreamSplitter(1 << 20)
+    found = []
+    at = 0
     while at < len(data):
         size = rng.choice([1, 2, 300])
         stream.buffer += data[at : at + size]
@@ -97,7 +100,8 @@ def test_events_before_a_bad_request_are_kept() -> None:
 
 
 def test_the_handshake_over_tls_needs_the_shared_key(tmp_path: Path) -> None:
-    site, salt = Site(tmp_path), b"\xff\x00salt"
+    site = Site(tmp_path)
+    salt = b"\xff\x00salt"
     tls = ssl.create_default_context(cafile=site.ca)
     with listening(ForwardSource, "tls", shared_key="secret", ssl_keystore_location=site.broker) as listener:
         for key in (None, b"wrong", b"secret"):
@@ -163,7 +167,8 @@ def test_the_rest_of_broken_packed_entries_is_kept_as_text() -> None:
 def test_a_chunk_with_more_values_and_records_than_the_limits_is_stored_in_batches(is_packed: bool) -> None:
     entries = [[TIME, {"log": str(number), "a": 1, "b": 2}] for number in range(3000)]
     with listening(ForwardSource, "tcp", request_max_bytes="100000", queue_max_bytes="65536") as listener:
-        sizes, put = [], listener.server.queue.put
+        sizes = []
+        put = listener.server.queue.put
         listener.server.queue.put = lambda *args, **more: (
             put(*args, **more),
             sizes.append(listener.server.queue.size),
@@ -191,7 +196,8 @@ def test_the_group_markers_of_fluent_bit_are_no_events_and_lend_their_fields(mar
 
 @pytest.mark.parametrize("level", [{"severity_number": 18}, {"severity_text": "ERROR"}])
 def test_an_opentelemetry_event_of_fluent_bit_has_its_severity_and_ids(level: dict[str, Any]) -> None:
-    trace, span = bytes(range(120, 136)), b"abcdefgh"
+    trace = bytes(range(120, 136))
+    span = b"abcdefgh"
     metadata = {"otlp": {**level, "trace_id": trace, "span_id": span, "trace_flags": 0}}
     with listening(ForwardSource, "tcp") as listener:
         (value,) = stored(listener, "a", [[[TIME, metadata], {"log": "declined"}]])
@@ -208,7 +214,8 @@ def part(line: str, ordinal: int, text: bytes, *, is_last: bool = False) -> list
 
 def sent(listener: Listening, entries: list[Any]) -> socket.socket:
     """Send a chunk on a connection of its own, and return when the listener has queued its last entry."""
-    sender, size = listener.connect(), listener.server.queue.size
+    sender = listener.connect()
+    size = listener.server.queue.size
     count = len(listener.values)
     sender.sendall(encode(["web", [*entries, ENTRY], {"chunk": "1"}]))
     wait_until(lambda: len(listener.values) > count or listener.server.queue.size > size)
@@ -278,7 +285,8 @@ def test_redact_leaves_no_half_of_an_address_that_is_cut_between_acknowledged_pa
 
 
 def test_a_part_that_is_resent_after_its_line_was_stored_is_only_acknowledged() -> None:
-    first, last = part("a", 1, b"one "), part("a", 2, b"two", is_last=True)
+    first = part("a", 1, b"one ")
+    last = part("a", 2, b"two", is_last=True)
     with listening(ForwardSource, "tcp") as listener:
         stored(listener, "web", [first, last])
         stored(listener, "web", [last])
@@ -316,7 +324,8 @@ def test_a_part_whose_rest_does_not_come_is_sent_alone() -> None:
 
 
 def test_waiting_parts_have_bounded_memory_and_none_is_lost() -> None:
-    lines, released = PartialLines(20_000, 1000), []
+    lines = PartialLines(20_000, 1000)
+    released = []
     for number in range(100):
         released += lines.add("x", PartMarks((str(number % 7),), number // 7 + 1, is_last=False), b"a" * 1000, b"")
         assert lines.size <= 20_000
@@ -327,7 +336,8 @@ def test_waiting_parts_have_bounded_memory_and_none_is_lost() -> None:
 
 @pytest.mark.slow
 def test_mutated_requests_never_break_the_listener() -> None:
-    rng, count = random.Random(6), amount("forward_mutations", test=100, prove=20_000)
+    rng = random.Random(6)
+    count = amount("forward_mutations", test=100, prove=20_000)
     valid = [encode(["a", *middle, {"chunk": "1"}]) for middle in (ENTRY, [[ENTRY, ENTRY]], [PACKED])]
     with listening(ForwardSource, "tcp") as listener:
         for _ in range(count):

@@ -113,7 +113,8 @@ def test_a_response_follows_the_commit_without_the_interval(rig: ConnectRig) -> 
 def test_a_failed_commit_keeps_the_connection_and_repeats_nothing(
     rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, is_committed: bool
 ) -> None:
-    port, store = free_port(), BulkSourceTask._store
+    port = free_port()
+    store = BulkSourceTask._store
 
     def fail_once(task: BulkSourceTask) -> None:
         monkeypatch.undo()
@@ -135,7 +136,8 @@ def test_a_failed_commit_keeps_the_connection_and_repeats_nothing(
 @pytest.mark.slow
 @pytest.mark.parametrize("schemas", ["false", "true"])
 def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str) -> None:
-    port, event = free_port(), {f"field{each}": each for each in range(900)} | {"message": "x" * 20_000}
+    port = free_port()
+    event = {f"field{each}": each for each in range(900)} | {"message": "x" * 20_000}
     make_topic(rig.connection.bootstrap, "small", 1, {"max.message.bytes": "20000"})
     more = {"topic": "small", "value.converter": "JsonConverter", "value.converter.schemas.enable": schemas}
     with rig.worker() as worker:
@@ -148,7 +150,8 @@ def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str
 
 @pytest.mark.slow
 def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> None:
-    port, events = free_port(), [{"message": "a@b.org " * 6000}, {"message": "next"}]
+    port = free_port()
+    events = [{"message": "a@b.org " * 6000}, {"message": "next"}]
     replacement = "[an email address]" * 10
     more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": replacement}
     with rig.worker() as worker:
@@ -205,7 +208,8 @@ class Site:
     def __init__(self, directory: Path, broker: MoldauBroker) -> None:
         self.broker = broker
         self.rig = ConnectRig(directory, Connection.build(self.broker.bootstrap, ""))
-        self.http, self.syslog = free_port(), free_port()
+        self.http = free_port()
+        self.syslog = free_port()
         self.acknowledged: list[str] = []
         self.deferred = 0
         self.stopped = threading.Event()
@@ -299,11 +303,15 @@ def test_a_long_broker_outage_loses_no_acknowledged_record(tmp_path: Path) -> No
         site.broker.start()
         site.await_progress()
         site.broker.kill()
-        before, end_s, sent, rest = site.worker_rss(), time.monotonic() + OUTAGE_S, 0, b""
+        before = site.worker_rss()
+        end_s = time.monotonic() + OUTAGE_S
+        sent = 0
+        rest = b""
         sender.settimeout(1)
         while time.monotonic() < end_s:
             if not rest:
-                rest, sent = lines(range(sent, sent + 100), 200), sent + 100
+                rest = lines(range(sent, sent + 100), 200)
+                sent = sent + 100
             with suppress(TimeoutError):
                 rest = rest[sender.send(rest) :]
         assert site.worker_rss() - before < 40_000_000

@@ -36,7 +36,8 @@ Expected = dict[str, Any] | str | None  # fields of its record; text that its re
 
 def field(number: int, content: bytes) -> bytes:
     """A length-delimited field of protobuf."""
-    head, size = bytearray([number << 3 | 2]), len(content)
+    head = bytearray([number << 3 | 2])
+    size = len(content)
     while size >= 0x80:
         head.append(size & 0x7F | 0x80)
         size >>= 7
@@ -279,7 +280,8 @@ def test_an_irregular_event_never_costs_its_batch(name: str, parser: dict[str, s
     limits |= {"request_max_bytes": "300000", "ack_timeout_ms": "60000"} if scheme == "http" else {}
     with listening(kind, scheme, **limits) as listener:
         for event, expected in events:
-            start, rejected_before = len(listener.values), listener.counts["rejected_events"]
+            start = len(listener.values)
+            rejected_before = listener.counts["rejected_events"]
             reported = send(listener, [ordinary(b"before"), event, ordinary(b"after")])
             wait_until(lambda: any(value["message"] == "after" for value in listener.values[start:]))  # noqa: B023
             first, *middle, _ = listener.values[start:]
@@ -351,6 +353,7 @@ def test_text_that_is_not_utf8_is_read_in_its_charset(charset: str, codec: str) 
 
 def test_a_body_may_be_compressed_with_deflate() -> None:
     with listening(HttpSource, "http") as listener:
-        url, headers = f"http://127.0.0.1:{listener.port}/", {"Content-Encoding": "deflate"}
+        url = f"http://127.0.0.1:{listener.port}/"
+        headers = {"Content-Encoding": "deflate"}
         urllib.request.urlopen(urllib.request.Request(url, zlib.compress(b"a"), headers), timeout=60).close()
     assert [value["message"] for value in listener.values] == ["a"]

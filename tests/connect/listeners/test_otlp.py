@@ -18,7 +18,8 @@ from moldau.connect.listeners.limits import Malformed
 from moldau.connect.listeners.otlp import OtlpSource
 from tests.support.apps.listener_rig import listening
 
-PROTOBUF, JSON = "application/x-protobuf", "application/json"
+PROTOBUF = "application/x-protobuf"
+JSON = "application/json"
 ATTRIBUTES = {
     "int": {"intValue": "-9223372036854775808"},
     "false": {"boolValue": False},
@@ -127,7 +128,8 @@ def test_errors_are_status_messages() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("media_type", [PROTOBUF, JSON])
 def test_a_mutated_request_is_read_or_rejected(media_type: str) -> None:
-    rng, read = random.Random(4), 0
+    rng = random.Random(4)
+    read = 0
     valid = protobuf(request_of(RECORD)) if media_type == PROTOBUF else json.dumps(request_of(RECORD)).encode()
     otlp = OtlpSource("logs", {"topic": "logs"})._format()
     for _ in range(400):

@@ -14,13 +14,15 @@ from moldau.connect.records import Position
 @pytest.mark.essential
 @pytest.mark.parametrize("seed", range(10))
 def test_every_item_is_stored_once_and_acknowledged_only_then(seed: int) -> None:
-    rng, queue = random.Random(seed), ReceiveQueue(1 << 20)
+    rng = random.Random(seed)
+    queue = ReceiveQueue(1 << 20)
     sent: list[bytes] = []
     topic: list[bytes] = []
     transaction: list[bytes] = []
     acknowledged: list[int] = []
     stored: Position | None = {"epoch": "of an earlier process", "sequence": 10**9}
-    position, entries = stored, 0
+    position = stored
+    entries = 0
 
     def acknowledge(end: int) -> None:
         assert len(topic) >= end
@@ -29,17 +31,22 @@ def test_every_item_is_stored_once_and_acknowledged_only_then(seed: int) -> None
     for step in range(10_000):
         if step < 60 and queue.has_room:
             items = [b"%d" % each for each in range(len(sent), len(sent) + rng.choice([1, 3, 4500]))]
-            sent, entries = sent + items, entries + 1
+            sent = sent + items
+            entries = entries + 1
             queue.put(items, "sender", partial(acknowledge, len(sent)))
         if (taken := queue.take(0)) is not None:
-            transaction, position = [*transaction, *taken.items], taken.position
+            transaction = [*transaction, *taken.items]
+            position = taken.position
         outcome = rng.choice(["open", "committed", "aborted", "committed without a response"])
         if outcome.startswith("committed"):
-            topic, transaction, stored = topic + transaction, [], position
+            topic = topic + transaction
+            transaction = []
+            stored = position
         if outcome == "committed":
             queue.commit(stored)
         elif outcome != "open":
-            transaction, position = [], stored
+            transaction = []
+            position = stored
             queue.rewind(stored)
         if step >= 60 and not queue.size:
             break
@@ -49,7 +56,8 @@ def test_every_item_is_stored_once_and_acknowledged_only_then(seed: int) -> None
 
 def test_a_withdrawn_entry_is_not_taken_again() -> None:
     queue = ReceiveQueue(1 << 20)
-    first, _ = queue.put([b"a"], "x"), queue.put([b"b"], "x")
+    first = queue.put([b"a"], "x")
+    _ = queue.put([b"b"], "x")
     queue.take(0)
     assert queue.withdraw(first)
     queue.rewind(None)
@@ -62,7 +70,8 @@ def test_a_withdrawn_entry_is_not_taken_again() -> None:
 
 def test_a_waiting_entry_can_be_withdrawn_but_a_committed_one_cannot() -> None:
     queue = ReceiveQueue(1 << 20)
-    waiting, stored = queue.put([b"a"], "x"), queue.put([b"b"], "x")
+    waiting = queue.put([b"a"], "x")
+    stored = queue.put([b"b"], "x")
     assert queue.withdraw(waiting)
     taken = queue.take(0)
     assert taken is not None

@@ -35,7 +35,9 @@ def syslog_values() -> SyslogValues:
 
 
 def framed(stream: bytes, most: int, rng: random.Random) -> tuple[list[bytes], int]:
-    framer, found, at = SyslogFramer(most), [], 0
+    framer = SyslogFramer(most)
+    found = []
+    at = 0
     while at < len(stream):
         size = rng.choice([1, 2, 7, 50, 5000])
         found += framer.feed(stream[at : at + size])
@@ -45,7 +47,9 @@ def framed(stream: bytes, most: int, rng: random.Random) -> tuple[list[bytes], i
 
 @pytest.mark.parametrize("seed", range(20))
 def test_mixed_framing_gives_the_same_messages_however_the_stream_is_cut(seed: int) -> None:
-    rng, stream, messages = random.Random(seed), b"", []
+    rng = random.Random(seed)
+    stream = b""
+    messages = []
     for _ in range(60):
         text = bytes(rng.choices(b"ab 12<", k=rng.choice([1, 20, 96, 97, 400])))
         if rng.random() < 0.5:
@@ -59,7 +63,8 @@ def test_mixed_framing_gives_the_same_messages_however_the_stream_is_cut(seed: i
 
 
 def test_garbage_gives_bounded_records() -> None:
-    rng, values = random.Random(1), syslog_values()
+    rng = random.Random(1)
+    values = syslog_values()
     parts = [b"<", b">", b"13", b"1 ", b"- ", b"999999999 <", b"\n", b"\0", b"\xff", b"[", b"]", b'"', b"\\", b"a="]
     parts += [LINE % 1, b"Feb 30 25:61:61 ", b"0000-00-00T00:00:00+99:99 ", b"<999>", "<١٢>".encode()]
     for _ in range(200):
@@ -77,12 +82,15 @@ def test_structured_data_cannot_multiply_a_message() -> None:
 
 @pytest.mark.slow
 def test_the_fast_path_gives_what_the_parser_gives() -> None:
-    rng, values, fast = random.Random(2), syslog_values(), 0
+    rng = random.Random(2)
+    values = syslog_values()
+    fast = 0
     times = ["Nov 24 14:49:01", "Jan  3 00:00:60", "Feb 30 01:02:03", "2026-11-24T14:49:01Z", "-"]
     times += ["2026-11-24T14:49:01.05+01:00", "2026-11-24T14:49:01.123999-07:00", "2026-13-24T14:49:01.1Z"]
     for _ in range(1500):
         start = f"<{rng.choice(['0', '34', '191', '192', '013'])}>"
-        time, host = rng.choice(times), rng.choice(["web-1", "10.0.0.1", "::1", "-", "CET", "2026", "su:", "stdout"])
+        time = rng.choice(times)
+        host = rng.choice(["web-1", "10.0.0.1", "::1", "-", "CET", "2026", "su:", "stdout"])
         text = rng.choice(
             [
                 "",
@@ -198,7 +206,8 @@ def test_a_full_queue_slows_tcp_and_counts_what_udp_drops() -> None:
         with listener.connect() as sender, socket.socket(type=socket.SOCK_DGRAM) as datagrams:
             sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
             sender.settimeout(0.1)
-            sent, line = 0, b"<13>" + b"x" * 9995 + b"\n"
+            sent = 0
+            line = b"<13>" + b"x" * 9995 + b"\n"
             with pytest.raises(TimeoutError):  # noqa: PT012
                 while sent < 1 << 28:
                     sent += sender.send(line[sent % len(line) :])
@@ -216,7 +225,8 @@ def test_the_drops_of_the_kernel_are_counted() -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as bound, socket.socket(type=socket.SOCK_DGRAM) as sender:
         bound.bind(("127.0.0.1", 0))
         bound.setblocking(False)
-        reader, seen = DatagramReader(bound, 4096), Counter[str]()
+        reader = DatagramReader(bound, 4096)
+        seen = Counter[str]()
         for _ in range(100):
             sender.sendto(b"x" * 500, bound.getsockname())
 

@@ -63,8 +63,10 @@ def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
         if seed % 10 == 0:
             lines[3] = lines[3][:-1] + '\n"'
         own = rng.choice([{}, {"file": 'a"b', "node": None}, {"client": "taken"}])
-        fast_counts, plain_counts = Counter[str](), Counter[str]()
-        fast, plain = parser_of({"parser": name}, fast_counts), parser_of({"parser": name}, plain_counts)
+        fast_counts = Counter[str]()
+        plain_counts = Counter[str]()
+        fast = parser_of({"parser": name}, fast_counts)
+        plain = parser_of({"parser": name}, plain_counts)
         expected = [plain.value(line, own, NOW) for line in lines]
         encoded = fast.encoded(Texts([line.encode() for line in lines]), own, NOW)
         assert (encoded, fast_counts) == (list(map(msgspec.json.encode, expected)), plain_counts), seed
@@ -73,7 +75,8 @@ def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
 
 def test_encoding_a_batch_leaks_none_of_its_fields() -> None:
     rng = random.Random(1)
-    lines, file = [line_of(rng, 0) for _ in range(50)], f"access-{rng.random()}.log"
+    lines = [line_of(rng, 0) for _ in range(50)]
+    file = f"access-{rng.random()}.log"
     references = sys.getrefcount(file)
     parser_of({"parser": "nginx"}, Counter()).encoded(lines, {"file": file}, NOW)
     assert sys.getrefcount(file) == references

@@ -51,7 +51,8 @@ def test_each_file_has_the_columns_of_its_header() -> None:
 @pytest.mark.parametrize(("setting", "delimiter", "quote"), [(",", ",", '"'), ("tab", "\t", "'"), ("^", "^", "]")])
 def test_it_reads_what_the_csv_module_writes(setting: str, delimiter: str, quote: str) -> None:
     settings = {"parser.csv.columns": "a,b,c", "parser.csv.delimiter": setting, "parser.csv.quote": quote}
-    rng, parser = random.Random(setting), parser_of({"parser": "csv", **settings})
+    rng = random.Random(setting)
+    parser = parser_of({"parser": "csv", **settings})
     for _ in range(300):
         row = ["".join(rng.choices(f"x \\\n{delimiter}{quote}", k=rng.randrange(5))) for _ in range(3)]
         written = io.StringIO()

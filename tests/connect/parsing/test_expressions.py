@@ -75,7 +75,8 @@ def test_named_grok_patterns_match_only_valid_text(name: str, good: str, bad: st
 
 
 def test_addresses_are_found_whole() -> None:
-    rng, parser = random.Random(1), parser_of({"parser": "grok", "parser.grok": "from %{IP:ip}"})
+    rng = random.Random(1)
+    parser = parser_of({"parser": "grok", "parser.grok": "from %{IP:ip}"})
     for _ in range(300):
         address = ipaddress.IPv6Address(b"".join(rng.choice([b"\0\0", rng.randbytes(2)]) for _ in range(8)))
         for text in (address.compressed, address.exploded, str(ipaddress.IPv4Address(rng.randbytes(4)))):

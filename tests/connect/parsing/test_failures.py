@@ -74,7 +74,8 @@ def test_a_filter_for_errors_keeps_failures_that_are_only_text() -> None:
 
 
 def test_a_declared_level_field_decides_for_its_line_but_hides_no_crash() -> None:
-    parser, line = parser_of({"parser": "json", "parser.level.field": "l"}), '{"l":"info","http_status":500}'
+    parser = parser_of({"parser": "json", "parser.level.field": "l"})
+    line = '{"l":"info","http_status":500}'
     assert [value["severity"] for value in parser.values([line, f"{line}\n{UNCAUGHT}"], {}, NOW)] == ["info", "error"]
 
 

@@ -51,7 +51,8 @@ def damaged(rng: random.Random, length: int) -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PARSERS)
 def test_every_line_becomes_a_value(name: str) -> None:
-    rng, parser = random.Random(name), parser_of(PARSERS[name])
+    rng = random.Random(name)
+    parser = parser_of(PARSERS[name])
     lines = [damaged(rng, rng.choice([1, 1, 3, 30])) for _ in range(600)]
     for encoded in parser.encoded(lines, {}, NOW):
         value = msgspec.json.decode(encoded)
@@ -65,7 +66,8 @@ def test_every_line_becomes_a_value(name: str) -> None:
 @pytest.mark.parametrize("name", PARSERS)
 def test_the_work_is_linear(name: str, count: int) -> None:
     """A linear parser needs milliseconds of the processor for such a line, and a quadratic one many seconds."""
-    rng, parser = random.Random(name), parser_of(PARSERS[name])
+    rng = random.Random(name)
+    parser = parser_of(PARSERS[name])
     for _ in range(count):
         line = damaged(rng, 100_000)
         began = time.thread_time()

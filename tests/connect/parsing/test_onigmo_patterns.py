@@ -148,7 +148,8 @@ def test_patterns_of_transforms_have_posix_classes() -> None:
 def test_a_record_may_start_with_such_a_pattern(tmp_path: Path, start: str) -> None:
     records = ["2026-11-24 14:49:01 /api/ a\n at api", "2026-11-24 14:49:02 /api/ b"]
     (tmp_path / "a.log").write_text("\n".join([*records, ""]))
-    topics, settings = MemoryTopics(), {"multiline.start": start, "multiline.wait.ms": "0"}
+    topics = MemoryTopics()
+    settings = {"multiline.start": start, "multiline.wait.ms": "0"}
     topics.run(FileSource("c", {"file": str(tmp_path), "topic": "t", **settings}))
     assert [record.value for record in topics.records] == records
 
@@ -169,7 +170,8 @@ def test_a_start_pattern_keeps_slashes_that_can_match(
 ) -> None:
     records = ["/var/ a\n see var too", "/usr/ b"]
     (tmp_path / "a.log").write_text("\n".join([*records, ""]))
-    topics, settings = MemoryTopics(), {"multiline.start": start, "multiline.wait.ms": "0"}
+    topics = MemoryTopics()
+    settings = {"multiline.start": start, "multiline.wait.ms": "0"}
     topics.run(FileSource("c", {"file": str(tmp_path), "topic": "t", **settings}))
     assert [record.value for record in topics.records] == records
     assert ("If they are delimiters" in caplog.text) == is_warned_of

@@ -98,7 +98,8 @@ def test_the_time_of_the_envelope_decides(parser: ValueParser, minute: int) -> N
 
 
 def test_a_batch_of_syslog_messages_keeps_its_order() -> None:
-    source, minutes = source_of({}), list(range(0, 120, 10))
+    source = source_of({})
+    minutes = list(range(0, 120, 10))
     times = source.timestamp_parser(Counter())
     times._now_ms = lambda: ms(NEXT_DAY)
     syslog = SyslogValues(times, source.value_parser(Counter()), False, Counter())
@@ -116,7 +117,9 @@ def test_parse_follows_the_order_of_each_key() -> None:
 
 @pytest.mark.parametrize("multiline", [{}, {"multiline.start": "^2"}, {"multiline.rules": "java"}])
 def test_a_file_keeps_its_order_over_restarts_and_a_rotation(tmp_path: Path, multiline: dict[str, str]) -> None:
-    log, topics, minutes = tmp_path / "a.log", MemoryTopics(), [10, 50, 70, 80, 110]
+    log = tmp_path / "a.log"
+    topics = MemoryTopics()
+    minutes = [10, 50, 70, 80, 110]
     for minute in minutes:
         if minute == 110:
             log.rename(tmp_path / "a.log.1")

@@ -24,7 +24,8 @@ WAITING = "waiting for the schema registry"
 @pytest.fixture
 def down(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """While it is set, Moldau's clients cannot connect to the registry."""
-    is_down, request = threading.Event(), RegistryClient.request
+    is_down = threading.Event()
+    request = RegistryClient.request
 
     def gated(client: RegistryClient, *args: Any, **more: Any) -> Any:
         if is_down.is_set() and threading.current_thread() is not threading.main_thread():

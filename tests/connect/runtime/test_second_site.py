@@ -127,7 +127,8 @@ def test_elasticsearch_tells_new_records_from_lost_ones(sites: Sites) -> None:
 
 
 def test_connectors_wait_for_a_clean_promotion_and_then_continue(sites: Sites) -> None:
-    source, sink = sites.old.source(), sites.old.sink()
+    source = sites.old.source()
+    sink = sites.old.sink()
     sites.old.grow(2)
     run(sites.old, source)
     sites.mirror()
@@ -213,7 +214,8 @@ def start_copy(sites: Sites, directory: Path, capture: Capture) -> dict[str, str
 
 @pytest.mark.external
 def test_capture_continues_after_a_clean_promotion(sites: Sites, tmp_path: Path, capture: Capture) -> None:
-    (source, execute), sink = capture, start_copy(sites, tmp_path, capture)
+    source, execute = capture
+    sink = start_copy(sites, tmp_path, capture)
     sites.mirror()
     execute("INSERT INTO items VALUES (3)")
     assert "read-only copy" in str(sites.new.once(source).failure)
@@ -225,7 +227,8 @@ def test_capture_continues_after_a_clean_promotion(sites: Sites, tmp_path: Path,
 @pytest.mark.external
 @pytest.mark.parametrize("mode", ["initial", "when_needed"])
 def test_a_copy_equals_its_table_after_a_repair(sites: Sites, tmp_path: Path, capture: Capture, mode: str) -> None:
-    (source, execute), sink = capture, start_copy(sites, tmp_path, capture)
+    source, execute = capture
+    sink = start_copy(sites, tmp_path, capture)
     source["snapshot.mode"] = mode
     sites.fail_over()
     execute("INSERT INTO items VALUES (3), (4)")

@@ -74,7 +74,8 @@ def test_the_wait_of_a_stuck_task_grows_although_it_commits(record: RecordPositi
 
 
 def test_the_status_shows_a_failure_until_its_record_is_committed() -> None:
-    waits, statuses = Waits(), []
+    waits = Waits()
+    statuses = []
 
     def run(task: WorkerTask) -> None:
         task.working()

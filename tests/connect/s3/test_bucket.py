@@ -26,7 +26,8 @@ from tests.support.scale import prove_after_first, slow_after_first
 class Responder(ThreadingHTTPServer):
     """Gives every request the same response."""
 
-    status, code = 200, ""
+    status = 200
+    code = ""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -79,7 +80,8 @@ def responder() -> Iterator[Responder]:
 def test_s3_error_responses_map_to_store_errors(
     responder: Responder, status: int, code: str, error: type[Exception], text: str
 ) -> None:
-    responder.status, responder.code = status, code
+    responder.status = status
+    responder.code = code
     with pytest.raises(error, match=text):
         responder.bucket({}).replace("a", b"", None)
     assert len(responder.requests) == 1
@@ -178,7 +180,8 @@ def test_a_gateways_404_during_a_commit_loses_nothing() -> None:
             sink.stop()
 
     with FakeS3() as store:
-        respond, down = store.respond, []
+        respond = store.respond
+        down = []
 
         def gateway(request: Request) -> Reply:
             if down or "x-amz-copy-source" in request.headers:

@@ -116,7 +116,8 @@ CASES = [
 @pytest.mark.parametrize(("layout", "seed"), CASES)
 def test_output_is_complete_after_a_crash_at_each_request_and_in_the_recovery(layout: str, seed: int) -> None:
     def trial(step: int, reached: list[int]) -> None:
-        store, random = MemoryStore(), Random(seed * 1000 + step)
+        store = MemoryStore()
+        random = Random(seed * 1000 + step)
         with suppress(Crash):
             run(store, LAYOUTS[layout], Random(seed), at_step(step, crash, reached))
         visible = objects(store)
@@ -143,7 +144,8 @@ def test_a_lost_request_or_response_needs_no_restart(layout: str) -> None:
 @pytest.mark.parametrize(("layout", "seed"), [case for case in CASES if "no conditions" not in str(case)])
 def test_a_task_freezes_at_each_request_and_wakes_while_its_successor_works(layout: str, seed: int) -> None:
     def trial(step: int, reached: list[int]) -> None:
-        store, random = MemoryStore(), Random(seed * 1000 + step)
+        store = MemoryStore()
+        random = Random(seed * 1000 + step)
 
         def successor() -> None:
             with suppress(Crash):

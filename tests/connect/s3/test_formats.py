@@ -219,7 +219,8 @@ def test_one_huge_integer_does_not_turn_the_others_into_text() -> None:
 
 
 def test_avro_takes_dotted_names_with_the_setting_that_its_error_names() -> None:
-    records, settings = records_of([{"http.status": 200}]), {"format.class": "AvroFormat"}
+    records = records_of([{"http.status": 200}])
+    settings = {"format.class": "AvroFormat"}
     with pytest.raises(BadRecords, match=r"scrub\.invalid\.names=true"):
         written(records, settings)
     (content,) = written(records, {**settings, "scrub.invalid.names": "true"}).values()

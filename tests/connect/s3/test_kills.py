@@ -61,7 +61,8 @@ def test_each_record_is_stored_once(tmp_path: Path) -> None:
         server = stack.enter_context(S3Server(tmp_path / "s3"))
         broker = stack.enter_context(MoldauBroker(tmp_path / "broker"))
         make_topic(broker.bootstrap, "logs", 3)
-        connector, log = tmp_path / "lake.json", tmp_path / "worker.log"
+        connector = tmp_path / "lake.json"
+        log = tmp_path / "worker.log"
         connector.write_text(json.dumps({"name": "lake", "config": {**CONFIG, **server.settings}}))
 
         def worker(*flags: str) -> subprocess.Popen[bytes]:

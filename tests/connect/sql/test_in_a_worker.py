@@ -158,7 +158,8 @@ def test_bad_records_are_found_without_looking_the_table_up_for_each(
     sink = SqlSink("c", {"connection.url": postgresql.url})
     sink.skips_bad_records = skips
     sink.start()
-    looked_up, find = [], Connection.find
+    looked_up = []
+    find = Connection.find
     monkeypatch.setattr(Connection, "find", lambda self, name: looked_up.append(name) or find(self, name))
     with pytest.raises(BadRecords) as caught:
         sink.put(records(*[(None, {"id": "x"})] * 200))
@@ -180,7 +181,8 @@ def test_sinks_share_one_connection_of_a_pooler(
     postgresql: Target, postgresql_server: PostgreSQL, tmp_path: Path
 ) -> None:
     postgresql.sql("CREATE TABLE a (id int PRIMARY KEY, v float8); CREATE TABLE b (id int PRIMARY KEY, v bigint)")
-    port, settings = free_port(), tmp_path / "pool.ini"
+    port = free_port()
+    settings = tmp_path / "pool.ini"
     settings.write_text(
         f"[databases]\ndb = host=127.0.0.1 port={postgresql_server.port} dbname=postgres user=postgres\n"
         f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"

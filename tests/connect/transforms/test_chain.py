@@ -126,10 +126,13 @@ def test_the_shortcut_for_same_keys_equals_record_by_record() -> None:
         ("InsertHeader", {"header": "h", "value.literal": "v"}),
     ]
     choices = [{"a": 300, "b": {"c": 1}}] * 9 + [{"a": "x"}, None, "text", msgspec.Raw(b'{"a":1,"b":"c"}')]
-    random, shortcuts = Random(1), 0
+    random = Random(1)
+    shortcuts = 0
     for _ in range(200):
-        chosen, values = random.sample(steps, 3), random.choices(choices, k=3)
-        whole, each = chain_of(*chosen), chain_of(*chosen)
+        chosen = random.sample(steps, 3)
+        values = random.choices(choices, k=3)
+        whole = chain_of(*chosen)
+        each = chain_of(*chosen)
         same, rest = whole.apply_same_key(SameKeyRecords("t", "key", values))
         records = [Record(same.topic, value, same.key) for value in same.values] if rest is None else rest.records
         assert records == each.apply([Record("t", value, "key") for value in values]).records
@@ -187,7 +190,8 @@ def test_a_schemaless_outbox_row_is_routed() -> None:
 
 
 def test_dates_agree_with_python_and_parse_back() -> None:
-    pattern, random = DateFormat("yyyy-MM-dd HH:mm:ss.SSS"), Random(1)
+    pattern = DateFormat("yyyy-MM-dd HH:mm:ss.SSS")
+    random = Random(1)
     for _ in range(500):
         millis = random.randrange(-(10**13), 10**14)
         text = pattern.format(millis)

@@ -94,7 +94,8 @@ def test_transforms_see_a_batch_once_while_the_registry_is_away(
     def unavailable(*_: object) -> None:
         raise RegistryUnavailable("no answer")
 
-    conversion, batch = conversion_of(rig, functions("Numbered")), [SourceRecord("lines", "a", "k")]
+    conversion = conversion_of(rig, functions("Numbered"))
+    batch = [SourceRecord("lines", "a", "k")]
     with monkeypatch.context() as patch:
         patch.setattr(StringConverter, "encode", unavailable)
         with pytest.raises(RegistryUnavailable):

@@ -11,7 +11,8 @@ import pytest
 from moldau.connect.transforms import Record
 from tests.support.apps.log_transforms import chain_of
 
-CAST, TIMES = "Cast$Value", "TimestampConverter$Value"
+CAST = "Cast$Value"
+TIMES = "TimestampConverter$Value"
 PARSE = {"target.type": "unix", "format": "yyyy-MM-dd HH:mm:ss.SSSSSS"}
 EVENT = {"before": None, "after": None, "source": {}}
 

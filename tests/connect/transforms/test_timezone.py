@@ -74,7 +74,8 @@ def test_what_it_cannot_convert_is_rejected():
 
 
 def test_the_old_name_of_extract_new_record_state_has_the_old_defaults():
-    deleted, tombstone = event("d", at=None, local=1), Record("shop", None)
+    deleted = event("d", at=None, local=1)
+    tombstone = Record("shop", None)
     default = transform("UnwrapFromEnvelope", {})
     assert default.apply(event(at=None, local=1)).value == {"at": None, "local": 1}
     assert default.apply(deleted) is default.apply(tombstone) is None

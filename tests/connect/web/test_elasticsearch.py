@@ -60,7 +60,8 @@ class TestContract(SinkContract):
 
     @pytest.fixture(autouse=True)
     def _index(self, search: SearchApi, index: str) -> None:
-        self.search, self.index = search, index
+        self.search = search
+        self.index = index
         search.call("PUT", f"/{index}")
 
     def settings(self) -> dict[str, str]:
@@ -141,7 +142,8 @@ def test_a_kept_time_is_sent_as_the_instant_of_the_timestamp(fake: FakeSearch, k
 
 
 def test_a_data_stream_is_created_and_a_retry_adds_nothing(search: SearchApi, index: str) -> None:
-    records, stream = records_of(LOG, {"n": 1}, keys="kk"), f"logs-{index}-logs"
+    records = records_of(LOG, {"n": 1}, keys="kk")
+    stream = f"logs-{index}-logs"
     for _ in range(2):
         done = Delivery(sink(search, data_stream_type="LOGS", data_stream_dataset=index)).run(records)
         assert not done.rejected
@@ -337,7 +339,8 @@ def test_a_real_pipeline_rejects_only_its_bad_documents(search: SearchApi, index
     search.call("PUT", f"/_ingest/pipeline/{index}", {"processors": processors})
     search.call("PUT", f"/{index}", {"settings": {"default_pipeline": index}})
     values: list[dict[str, Any]] = [{"n": n, "text": "ok"} for n in range(6)]
-    values[3]["text"], values[4]["json"] = "maximum shards open", "{"
+    values[3]["text"] = "maximum shards open"
+    values[4]["json"] = "{"
     done = Delivery(sink(search, index=index)).run(records_of(*values))
     assert (list(done.rejected), len(search.documents(index))) == ([1, 2, 3, 4], 2)
 

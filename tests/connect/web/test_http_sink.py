@@ -215,17 +215,23 @@ def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, f
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=site.ca)
     context.load_cert_chain(site.broker)
     context.verify_mode = ssl.CERT_REQUIRED
-    trust, key, password = site.ca, site.client("ann"), "changeit"
+    trust = site.ca
+    key = site.client("ann")
+    password = "changeit"
     if form != "PEM":
-        pem, locked = Path(key).read_bytes(), serialization.BestAvailableEncryption(password.encode())
+        pem = Path(key).read_bytes()
+        locked = serialization.BestAvailableEncryption(password.encode())
         private: Any = serialization.load_pem_private_key(pem, None)
         ca = x509.load_pem_x509_certificate(Path(trust).read_bytes())
-        trust, key = str(tmp_path / "trust"), str(tmp_path / "key")
+        trust = str(tmp_path / "trust")
+        key = str(tmp_path / "key")
         Path(trust).write_bytes(pkcs12.serialize_key_and_certificates(None, None, None, [ca], locked))
         own = x509.load_pem_x509_certificate(pem)
         Path(key).write_bytes(pkcs12.serialize_key_and_certificates(b"ann", private, own, None, locked))
     if form == "JKS":
-        trust, source, key = f"{trust}.jks", key, f"{key}.jks"
+        trust = f"{trust}.jks"
+        source = key
+        key = f"{key}.jks"
         for command in (
             f"-importcert -file {site.ca} -keystore {trust} -storetype JKS -storepass {password}",
             f"-importkeystore -srckeystore {source} -srcstorepass {password} -destkeystore {key} -deststoretype JKS "

@@ -83,7 +83,8 @@ def test_a_partial_success_is_reported_and_not_retried(
     server: WebServer, protocol: str, rejected: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     response = ExportLogsServiceResponse()
-    response.partial_success.rejected_log_records, response.partial_success.error_message = rejected, "too old"
+    response.partial_success.rejected_log_records = rejected
+    response.partial_success.error_message = "too old"
     is_json = protocol == "http/json"
     server.script = [
         Reply(200, json_format.MessageToJson(response).encode() if is_json else response.SerializeToString())
@@ -206,7 +207,8 @@ def test_attributes_keep_their_places_from_the_source_to_the_sink(
         listener.post(json.dumps(request), path="/v1/logs")
     Delivery(sink(server, protocol)).run(records_of(*listener.values))
     (logs,) = decoded(server.requests[0]).resource_logs
-    scope, (log,) = logs.scope_logs[0].scope, logs.scope_logs[0].log_records
+    scope = logs.scope_logs[0].scope
+    (log,) = logs.scope_logs[0].log_records
     assert attributes(logs.resource.attributes) == {"service.name": "shop"} | ({"type": "vm"} if has_namesakes else {})
     assert (scope.ByteSize(), log.trace_id, log.severity_text) == (0, b"", "")
     assert attributes(log.attributes).keys() - {"sender", "timestamp_missing"} == {*names, "scope.x_", "id"}

@@ -36,7 +36,9 @@ class Clock:
 
 
 def test_old_values_are_shown_while_new_ones_come() -> None:
-    clock, later, numbers = Clock(), Later(), iter(range(10))
+    clock = Clock()
+    later = Later()
+    numbers = iter(range(10))
     cache = RefreshingCache(later, fresh_s=4, stale_s=30, now=clock)
     assert cache.get("a", lambda: next(numbers)) == (0, 0.0, "")
     clock.now = 3
@@ -67,7 +69,8 @@ def test_the_last_good_value_stays_with_its_problem() -> None:
 
 
 def test_a_load_that_hangs_does_not_block_the_next_callers() -> None:
-    clock, later = Clock(), Later()
+    clock = Clock()
+    later = Later()
     cache = RefreshingCache(later, fresh_s=4, stale_s=12, now=clock)
 
     def hang() -> int:

@@ -101,7 +101,9 @@ def test_connections_are_used_again(broker: InProcessBroker) -> None:
 def test_the_admin_client_trusts_the_same_ca_as_the_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trusted_by: str
 ) -> None:
-    keys, trusted, certificate = tmp_path / "keys.pem", tmp_path / "ca.pem", issued("broker", "127.0.0.1")
+    keys = tmp_path / "keys.pem"
+    trusted = tmp_path / "ca.pem"
+    certificate = issued("broker", "127.0.0.1")
     keys.write_bytes(certificate.key + certificate.certificate)
     trusted.write_bytes(authority(OURS).certificate)
     listener = {

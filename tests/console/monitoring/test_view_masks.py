@@ -50,7 +50,8 @@ def test_masks_follow_the_steps_of_a_query(query, masked):
 
 def test_a_rule_for_a_views_own_topic_hides_the_key_column(monkeypatch):
     monkeypatch.setattr(program_tables, "newest_headers", lambda *_: [])
-    context, mask = MagicMock(registry=""), TopicMask(value=[FieldMask(fields=(("contact",),))])
+    context = MagicMock(registry="")
+    mask = TopicMask(value=[FieldMask(fields=(("contact",),))])
     context.options.masking.of.return_value, context.mask_of.return_value = mask, mask.for_view()
     app = App("shop")
     app.sql(f"{TABLES} CREATE MATERIALIZED VIEW v AS SELECT email contact, count(*) a FROM t GROUP BY email, n")
@@ -111,7 +112,9 @@ def test_masks_follow_the_prefix_of_a_join():
 
 
 def test_undeclared_columns_are_masked_by_name_unless_a_function_computes_them():
-    plain, processed, reduced = App("a"), App("b"), App("c")
+    plain = App("a")
+    processed = App("b")
+    reduced = App("c")
     plain.table("users", name="v")
     processed.stream("users", value=User).group_by("name").process("v", lambda _user, _context: None, state=str)
     reduced.stream("users", value=User).group_by("name").reduce("v", lambda _, user: user)

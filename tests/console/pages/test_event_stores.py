@@ -132,7 +132,8 @@ def check_browsing(web: Web) -> None:
     streams = follow(web, web.get("/topics/notes/partitions"), "Streams")
     assert "long 120 noted" in streams.text
     assert "long" not in web.get("/topics/notes/streams?prefix=eff").text
-    page, seen = follow(web, streams, "long"), []
+    page = follow(web, streams, "long")
+    seen = []
     while "Older" in page.text:
         seen += versions(page)
         page = follow(web, page, "Older")

@@ -67,7 +67,8 @@ def test_pages_count_records_and_mark_upper_bounds(connection: Connection, monke
 
 
 def test_rates_leave_out_markers_and_the_total_leaves_out_internal_topics(connection: Connection) -> None:
-    topic, now = TransactionalTopic(connection), [time.time()]
+    topic = TransactionalTopic(connection)
+    now = [time.time()]
     monitor = ClusterMonitor(lambda: now[0])
     sampler = PipelineMonitor(connection, now=lambda: now[0])
     with closing(BrokerPool(connection)) as brokers:

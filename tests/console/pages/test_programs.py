@@ -56,7 +56,8 @@ class Shop(NamedTuple):
     deposits: ShopProcess
 
     def options(self, **more: masking.MaskingRules) -> ConsoleOptions:
-        programs, projections = [PartAddress("", self.sales.url)], [PartAddress("", self.deposits.url)]
+        programs = [PartAddress("", self.sales.url)]
+        projections = [PartAddress("", self.deposits.url)]
         return ConsoleOptions(programs=programs, projections=projections, **more)  # type: ignore[arg-type]
 
 
@@ -176,7 +177,8 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
 
 def test_a_rule_covers_the_other_names_of_a_field_in_its_schema(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["mail"]\n')
-    options, api = shop.options(masking=masking.read(str(tmp_path / "rules"))), Api(MemoryTopic())
+    options = shop.options(masking=masking.read(str(tmp_path / "rules")))
+    api = Api(MemoryTopic())
     schema = {"type": "record", "name": "Order", "fields": [{"name": "email", "type": "string", "aliases": ["mail"]}]}
     with Web({"here": shop.team.admin}, replace(options, registry=f"http://{api.listener.address}")) as web:
         with closing(api):

@@ -83,7 +83,8 @@ def test_redeliveries_are_shown_and_each_dead_letter_is_retried_once(queue, web,
     page = web.get(f"/groups/show?group={queue.group}").text
     assert "Accepted 1 Redelivered 1 Rejected 2 Expired locks 0" in page
     assert "Retry dead letters" in page
-    form, run = {"group": queue.group, "topic": "dlq.jobs"}, DeadLetterRetry.run
+    form = {"group": queue.group, "topic": "dlq.jobs"}
+    run = DeadLetterRetry.run
 
     def run_with_a_second_click(retrier, topic):
         patch.setattr(DeadLetterRetry, "run", run)
@@ -145,7 +146,8 @@ def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenan
         Queue(SimpleNamespace(connect=lambda: site.wire("red/admin"))) as queue,
         Web({"here": site.root}) as web,
     ):
-        of_group, of_topic = f"group {queue.group}", f"topic {queue.topic.name}"
+        of_group = f"group {queue.group}"
+        of_topic = f"topic {queue.topic.name}"
         for user, resources in {"group": [of_group], "topic": [of_topic], "both": [of_group, of_topic]}.items():
             site.add_user(f"red/{user}")
             for resource in resources:

@@ -60,7 +60,8 @@ ODD = [
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with tenant_broker(tmp_path_factory.mktemp("sql"), SMALL_INTERNAL_TOPICS, names=("red", "blue")) as site:
         site.add_user("red/nobody")
-        red, blue = site.connection("red/admin"), site.connection("blue/admin")
+        red = site.connection("red/admin")
+        blue = site.connection("blue/admin")
         for connection, topic in ((red, "orders"), (red, "odd"), (blue, "orders"), (blue, "salaries")):
             Admin(connection).create_replicated_topic(topic, 1, -1, {})
         view = ViewDeclaration("", "v", "v", "", ViewKind.UPDATING, {"email": "VARCHAR"}, ("email",), has_row_keys=True)
@@ -152,7 +153,8 @@ def test_a_query_has_only_the_users_rights(console: Web) -> None:
 
 
 def test_files_urls_extensions_and_settings_are_rejected(console: Web, site: Site, tmp_path: Path) -> None:
-    red, file = log_in(console, "red/admin"), tmp_path / "own.csv"
+    red = log_in(console, "red/admin")
+    file = tmp_path / "own.csv"
     file.write_text("a\n1\n")
     for text in (
         f"FROM '{file}'",

@@ -57,7 +57,8 @@ def evil(full: Full) -> Iterator[Full]:
     create_acls(connection, [acl])
     entity = {"user": NAME, "client-id": NAME}
     alter_quotas(connection, entity, {"request_percentage": 10.0})
-    connect, lines = ConnectClient(full.around.connect), {"topic": "lines", "file": f"/{MARK}"}
+    connect = ConnectClient(full.around.connect)
+    lines = {"topic": "lines", "file": f"/{MARK}"}
     # The first call imports all connectors. On a busy machine a page does not wait that long.
     ConnectClient(full.around.connect, timeout_s=120).plugins()
     connect.change("evil", {"connector.class": "tests.support.apps.connectors:Lines", **lines})

@@ -123,7 +123,8 @@ def test_the_next_search_goes_on_where_the_last_one_ended(asked: dict[str, Any])
 
 
 def test_a_search_that_took_too_long_goes_on() -> None:
-    log, asked = Log({0: 5000}), {"start": "oldest", "text": "k4321", "records_max": 1000}
+    log = Log({0: 5000})
+    asked = {"start": "oldest", "text": "k4321", "records_max": 1000}
     found, end = happened(log, **asked)
     while end.after:
         some, end = happened(log, after=end.after, **asked)
@@ -170,7 +171,9 @@ class Turns:
     """A clock and an end that follow the tail's turns: each lasts a quarter of a second, and records come in it."""
 
     def __init__(self, log: Log, per_turn: int, turns: int) -> None:
-        self._log, self._per_turn, self._left = log, per_turn, turns
+        self._log = log
+        self._per_turn = per_turn
+        self._left = turns
         self.now = 0.0
 
     def __call__(self) -> float:

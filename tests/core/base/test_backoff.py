@@ -15,7 +15,8 @@ def test_waits_double_up_to_the_bound() -> None:
 
 
 def test_jitter_spreads_the_waits_by_20_percent() -> None:
-    early, late = Backoff(1.0, 10.0, lambda: 0.0), Backoff(1.0, 10.0, lambda: 1.0)
+    early = Backoff(1.0, 10.0, lambda: 0.0)
+    late = Backoff(1.0, 10.0, lambda: 1.0)
     assert (early.failed(), late.failed()) == pytest.approx((0.8, 1.2))
 
 

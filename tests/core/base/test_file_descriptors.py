@@ -15,7 +15,8 @@ from tests.support.brokers.in_process import InProcessBroker
 @pytest.mark.parametrize("limit", [64, 256, 1024, 4096, 20_000, 1 << 20, sys.maxsize])
 def test_connections_end_before_segments_and_segments_before_the_rest(limit: int) -> None:
     at_once = file_descriptors.accept_batch_size(limit)
-    connections, segments = file_descriptors.connection_fd_limit(limit), file_descriptors.segment_fd_limit(limit)
+    connections = file_descriptors.connection_fd_limit(limit)
+    segments = file_descriptors.segment_fd_limit(limit)
     assert limit // 2 <= connections < segments < limit
     assert segments + at_once < limit, "what was accepted and not refused yet takes nothing from checkpoints"
     assert 1 <= at_once <= 512
@@ -45,7 +46,8 @@ def test_the_open_file_limit_is_raised_as_far_as_the_system_allows(monkeypatch: 
 
 @pytest.mark.parametrize("limit", [256, 1024, 1 << 20])
 def test_segments_cannot_take_the_reserve_of_connections(limit: int) -> None:
-    reserved, segments = file_descriptors.reserved_for_connections(limit), file_descriptors.segment_fd_limit(limit)
+    reserved = file_descriptors.reserved_for_connections(limit)
+    segments = file_descriptors.segment_fd_limit(limit)
     for first in (file_descriptors.connection_fd_limit(limit), segments - 1, segments):
         assert all(file_descriptors.admits_connection(limit, first + count, count) for count in range(reserved))
     assert not file_descriptors.admits_connection(limit, segments - 1, reserved)

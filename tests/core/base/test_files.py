@@ -119,7 +119,9 @@ def test_directories_are_created_renamed_and_removed(disk: Disk) -> None:
 
 
 def test_reserved_blocks_do_not_count_as_used(monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks, free, available = 250, 220, 60
+    blocks = 250
+    free = 220
+    available = 60
     monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((10, 10, blocks, free, available, 0, 0, 0, 0, 255)))
     assert OsFiles().space("/") == (900, 600)
 

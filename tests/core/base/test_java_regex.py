@@ -73,7 +73,8 @@ def test_random_expressions_match_as_in_java_or_are_rejected() -> None:
     texts = ["".join(letters) for length in range(4) for letters in product("abA1.\r\n", repeat=length)]
     count = amount("java_patterns", test=2000, prove=50_000)
     patterns = ["".join(random.choices(PIECES.split(), k=random.randint(1, 6))) for _ in range(count)]
-    rejected, different = [], []
+    rejected = []
+    different = []
     for pattern, expected in zip(patterns, in_java([pattern, *texts] for pattern in patterns), strict=True):
         try:
             if expected != "invalid" and matches(pattern, *texts) != expected:

@@ -15,8 +15,10 @@ from moldau.core.base import log_format
 @pytest.fixture(autouse=True)
 def _undone() -> Iterator[None]:
     """Other tests look at records by handlers of their own."""
-    root, ours = logging.getLogger(), logging.getLogger(log_format.MOLDAU_LOGGER)
-    handlers, levels = root.handlers[:], (root.level, ours.level)
+    root = logging.getLogger()
+    ours = logging.getLogger(log_format.MOLDAU_LOGGER)
+    handlers = root.handlers[:]
+    levels = (root.level, ours.level)
     root.handlers[:] = []
     yield
     root.handlers[:] = handlers

@@ -56,7 +56,8 @@ def test_the_keys_own_name_goes_before_another_spelling() -> None:
 def test_toml_and_properties_output_have_the_same_settings(tmp_path: Path) -> None:
     given = {**SERVER, "broker.rack": ' a "quoted"\\ \u00e9 ', "no.such.key": "1\n2"}
     rows = migration.verdicts(given)
-    toml, properties = tmp_path / "new.toml", tmp_path / "new.properties"
+    toml = tmp_path / "new.toml"
+    properties = tmp_path / "new.properties"
     toml.write_text(migration.toml(rows, "old"))
     properties.write_text(migration.properties(rows, "old"))
     kept = {row.key: row.value for row in rows if row.verdict in (ACTED_ON, KEPT)}

@@ -19,7 +19,8 @@ def test_listener_specific_tls_settings_override_general_ones() -> None:
         "listener.name.inside.ssl.keystore.location": "/inside.pem",
         "listener.name.inside.ssl.enabled.protocols": "TLSv1.2",
     }
-    inside, outside = tls_settings(given, "INSIDE", sasl=False), tls_settings(given, "OUTSIDE", sasl=False)
+    inside = tls_settings(given, "INSIDE", sasl=False)
+    outside = tls_settings(given, "OUTSIDE", sasl=False)
     assert (inside.own, inside.versions, inside.client_auth) == ("/inside.pem", ("TLSv1.2",), "required")
     assert (outside.own, outside.versions) == ("/k.pem", ("TLSv1.2", "TLSv1.3"))
 

@@ -21,7 +21,9 @@ from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, Coor
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
 from tests.support.manual_clock import ManualClock
 
-NONE, LOADING, NOT_HERE = ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR
+NONE = ErrorCode.NONE
+LOADING = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+NOT_HERE = ErrorCode.NOT_COORDINATOR
 TIMEOUT_MS = 5000
 
 
@@ -106,7 +108,8 @@ class Bench:
 
     def turn(self) -> None:
         """One turn of the loop."""
-        turns, self.turns[:] = self.turns[:], []
+        turns = self.turns[:]
+        self.turns[:] = []
         for call in turns:
             call()
 
@@ -130,7 +133,8 @@ def test_answers_wait_for_the_commit_and_the_next_request_does_not() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     first, second = bench.add(1), bench.add(2)
-    now, later = bench.read(after_commit=False), bench.read()
+    now = bench.read(after_commit=False)
+    later = bench.read()
     assert now.value == 3
     assert [waiter.done for waiter in (first, second, later)] == [False, False, False]
     bench.log.commit(1)
@@ -255,10 +259,12 @@ def test_a_rejected_append_does_not_reload_a_shard_that_only_records_change() ->
     parked = bench.park()
     refused: Pending[Any] = Pending()
 
-    bench.log.stalled, bench.log.refuses = True, ErrorCode.NOT_ENOUGH_REPLICAS
+    bench.log.stalled = True
+    bench.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
     bench.runtime.run(0, lambda shard, _now: _only_records(shard.add(5, refused)))
     assert (refused.value, parked.done, bench.runtime.state(0)) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, False, NONE)
-    bench.log.stalled, bench.log.refuses = False, None
+    bench.log.stalled = False
+    bench.log.refuses = None
     assert bench.read().value == 1
 
 
@@ -289,7 +295,8 @@ def test_a_lost_append_starts_the_shard_over() -> None:
     bench.lead()
     kept = bench.add(1)
     bench.log.commit()
-    lost, read = bench.add(2), bench.read()
+    lost = bench.add(2)
+    read = bench.read()
     bench.log.lose()
     assert (kept.value, lost.value, read.value) == (1, NOT_HERE, NOT_HERE)
     bench.wait(0)
@@ -317,8 +324,10 @@ def test_a_log_that_goes_on_failing_is_not_read_at_every_tick() -> None:
 def test_waiters_that_the_log_never_notifies_fail_after_a_loss() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
-    lost, told = bench.add(1), bench.add(2)
-    waits, bench.log._waits = bench.log._waits[:1], bench.log._waits[1:]
+    lost = bench.add(1)
+    told = bench.add(2)
+    waits = bench.log._waits[:1]
+    bench.log._waits = bench.log._waits[1:]
     bench.log.lose()
     assert (lost.done, told.value) == (False, NOT_HERE)
     bench.wait(0)
@@ -344,7 +353,8 @@ def test_reads_get_the_committed_state_while_the_log_is_stalled() -> None:
     assert not read.done
     bench.wait(1)
     assert read.value == 5
-    parked, read = bench.park(), bench.read()
+    parked = bench.park()
+    read = bench.read()
     bench.wait(READ_WAIT_MS)
     assert read.value == 5
     assert not parked.done, "it waits in the shard itself"
@@ -398,13 +408,16 @@ def test_timers_wait_while_the_log_takes_nothing() -> None:
     """Else the shard would be loaded again at every tick, for as long as too few replicas are in sync."""
     bench = Bench()
     bench.lead()
-    parked, shard = bench.park(), bench.runtime.look(0)
+    parked = bench.park()
+    shard = bench.runtime.look(0)
     assert shard is not None
     shard.deadline_ms = 10
-    bench.log.stalled, bench.log.refuses = True, ErrorCode.NOT_ENOUGH_REPLICAS
+    bench.log.stalled = True
+    bench.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
     bench.wait(20)
     assert (bench.runtime.state(0), parked.done, bench.runtime.next_deadline_ms()) == (NONE, False, None)
-    bench.log.stalled, bench.log.refuses = False, None
+    bench.log.stalled = False
+    bench.log.refuses = None
     assert bench.runtime.next_deadline_ms() == 10
     bench.wait(0)
     assert bench.read().value == 100

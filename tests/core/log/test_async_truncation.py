@@ -14,7 +14,8 @@ from moldau.core.log.write_path import preallocation_policy
 from tests.support.log.log_batches import Sender
 from tests.support.log.log_rig import LogRig, append, stored
 
-BATCHES, END = 60, 41
+BATCHES = 60
+END = 41
 SLICE = 5
 
 

@@ -21,7 +21,8 @@ SEEDS = Seeds("partition_seeds", test=10, prove=20_000, piece=400)
 
 def run(seed: int) -> Simulation:
     """Every third one is stopped in the middle of everything."""
-    simulation, stopped = Simulation(seed), seed % 3 == 0
+    simulation = Simulation(seed)
+    stopped = seed % 3 == 0
     simulation.run(TURNS, settle=not stopped)
     if not stopped:
         simulation.check()

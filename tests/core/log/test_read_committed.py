@@ -23,13 +23,15 @@ from tests.support.log.log_rig import LogRig
 # One batch per offset: a producer's record, or its (c)ommit or (a)bort marker. Producer 8 aborts across all segments.
 STEPS = "8 7 7c 7 6 7 7a 6c 7 7 7c 6 6a 7 8 7c 8a 8 8c"
 COMMITTED = [1, 4, 8, 9, 13, 17]
-ONE_BATCH, WHOLE_SEGMENT = 1, 1 << 20
+ONE_BATCH = 1
+WHOLE_SEGMENT = 1 << 20
 
 
 def stopped_broker() -> tuple[LogRig, dict[str, bytes]]:
     """A log directory after a clean shutdown, and its transaction indexes by path."""
     rig = LogRig(defaults=LogConfig(segment_bytes=400))
-    log, sequences = rig.log(), dict[int, int]()
+    log = rig.log()
+    sequences = dict[int, int]()
     for step in STEPS.split():
         producer = int(step[0])
         if step[1:]:
@@ -69,7 +71,8 @@ def consume(log: PartitionLog, offset: int, max_bytes: int) -> list[int]:
 def assert_right_or_rejected(rig: LogRig, offset: int, max_bytes: int) -> bool:
     """Start the broker and consume. Returns whether damage was reported."""
     rig.open()
-    log, expected = rig.log(), [committed for committed in COMMITTED if committed >= offset]
+    log = rig.log()
+    expected = [committed for committed in COMMITTED if committed >= offset]
     delivered = consume(log, offset, max_bytes)
     assert delivered == (expected if log.damage is None else expected[: len(delivered)])
     assert log.damage is None or "the transaction index" in log.damage.reason

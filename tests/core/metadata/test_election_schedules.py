@@ -76,5 +76,6 @@ def test_each_planted_bug_is_found(
 
 
 def test_a_seed_gives_the_same_schedule_again() -> None:
-    first, again = schedule(3), schedule(3)
+    first = schedule(3)
+    again = schedule(3)
     assert (first.acknowledged, first.elections) == (again.acknowledged, again.elections)

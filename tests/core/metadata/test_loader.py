@@ -70,11 +70,14 @@ def test_topics_match_a_model_and_a_dump_restores_the_image(data: st.DataObject)
     for _ in range(data.draw(st.integers(1, 12))):
         action = data.draw(st.sampled_from(["create", "delete", "restart"]))
         if action == "create":
-            name, count, factor = data.draw(names), data.draw(st.integers(1, 4)), data.draw(st.integers(1, 2))
+            name = data.draw(names)
+            count = data.draw(st.integers(1, 4))
+            factor = data.draw(st.integers(1, 2))
             image, _ = created(image, NewTopic(name, count, factor, configs=[("retention.ms", str(count))]))
             alike = {"c.d": "c_d", "c_d": "c.d"}.get(name)
             if name not in model and alike not in model:
-                model[name], epochs[name] = (count, factor), 0
+                model[name] = (count, factor)
+                epochs[name] = 0
         elif action == "delete":
             name = data.draw(names)
             image = replayed(image, topic_records.decide_deletion(image, [TopicToDelete(name)]).records)

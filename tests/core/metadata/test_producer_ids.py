@@ -21,7 +21,8 @@ def test_blocks_follow_each_other() -> None:
 
 def test_unknown_and_stale_brokers_get_no_block() -> None:
     image = with_brokers()
-    stale, unknown = producer_ids.decide_block(image, 1, 99).answer, producer_ids.decide_block(image, 2, 0).answer
+    stale = producer_ids.decide_block(image, 1, 99).answer
+    unknown = producer_ids.decide_block(image, 2, 0).answer
     assert isinstance(stale, Refusal)
     assert stale.code == ErrorCode.STALE_BROKER_EPOCH
     assert isinstance(unknown, Refusal)

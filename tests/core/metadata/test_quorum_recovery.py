@@ -52,7 +52,8 @@ def test_producer_ids_and_epochs_jump_and_nobody_leads() -> None:
     assert new.next_producer_id == old.next_producer_id + PRODUCER_ID_JUMP
     assert not new.live_brokers()
     for name in ("t", "single"):
-        was, now = old.partition(name, 0), new.partition(name, 0)
+        was = old.partition(name, 0)
+        now = new.partition(name, 0)
         assert now.leader == NO_LEADER
         assert min(now.leader_epoch - was.leader_epoch, now.partition_epoch - was.partition_epoch) >= EPOCH_STEP
 

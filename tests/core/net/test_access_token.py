@@ -51,7 +51,8 @@ def test_one_token_serves_many_connections(provider: Provider) -> None:
 def test_a_response_without_a_token_fails_the_login_and_hides_the_secret(
     provider: Provider, status: int, answer: bytes, says: str
 ) -> None:
-    provider.status, provider.answer = status, answer
+    provider.status = status
+    provider.answer = answer
     with pytest.raises(LoginFailed, match=says) as refused:
         access_token(provider.settings())
     assert "marked-secret" not in str(refused.value)

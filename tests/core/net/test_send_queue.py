@@ -59,7 +59,8 @@ class Held:
         self.works.append((work, done))
 
     def run(self) -> None:
-        works, self.works = self.works, []
+        works = self.works
+        self.works = []
         for work, done in works:
             try:
                 result = work()
@@ -124,7 +125,8 @@ def content(tmp_path: Path) -> tuple[int, bytes]:
 
 def test_bytes_and_slices_leave_in_order(content: tuple[int, bytes]) -> None:
     handle, data = content
-    large, short = Piece(handle, 100, 2 << 20), Piece(handle, 5, COPY_MAX)
+    large = Piece(handle, 100, 2 << 20)
+    short = Piece(handle, 5, COPY_MAX)
 
     async def body(ends: Ends) -> None:
         ends.outbox.write(b"first")
@@ -212,7 +214,8 @@ def test_an_uncached_slice_is_prefetched_by_a_worker_and_held_meanwhile(
     warm = False
     monkeypatch.setattr(module, "is_cached", lambda *_: warm)
     monkeypatch.setattr(module, "_read_warm", lambda _: None)
-    piece, lost = Piece(handle, 0, 1000), Piece(handle, 0, 1000)
+    piece = Piece(handle, 0, 1000)
+    lost = Piece(handle, 0, 1000)
 
     async def body(ends: Ends) -> None:
         nonlocal warm
@@ -253,7 +256,8 @@ def test_an_unverified_slice_is_sent_after_its_verification(content: tuple[int, 
 def test_a_damaged_slice_breaks_the_connection_and_is_not_sent(content: tuple[int, bytes]) -> None:
     handle, _ = content
     piece = Piece(handle, 0, 1000)
-    piece.unverified, piece.sound = "not yet", False
+    piece.unverified = "not yet"
+    piece.sound = False
 
     async def body(ends: Ends) -> None:
         ends.outbox.write_chunks([piece])

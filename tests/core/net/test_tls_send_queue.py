@@ -117,7 +117,8 @@ def test_any_answers_arrive_as_they_were(content: tuple[int, bytes], seed: int) 
     dice = random.Random(seed)
 
     async def body(ends: Ends) -> None:
-        expected, slices = bytearray(), []
+        expected = bytearray()
+        slices = []
         for _ in range(30):
             chunks: list[Any] = []
             for _ in range(dice.randint(1, 4)):

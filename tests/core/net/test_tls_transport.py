@@ -121,7 +121,8 @@ def test_bytes_arrive_whole_though_the_reader_pauses(loop: str) -> None:
 
 async def encrypted(far: socket.socket, records: list[bytes]) -> bytes:
     """Do the handshake, and return the encrypted records, so that the caller can send them in any pieces."""
-    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
     client = client_context().wrap_bio(incoming, outgoing)
     far.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     while not client.version():

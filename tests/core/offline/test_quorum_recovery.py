@@ -101,7 +101,8 @@ def test_later_snapshots_still_name_the_recovery() -> None:
     for node in world.nodes.values():
         node.start()
     world.run(3000)
-    quorum, recovery = world.leader.quorum, Recovery(1, 1, 1)
+    quorum = world.leader.quorum
+    recovery = Recovery(1, 1, 1)
     id = SnapshotId(quorum.high_watermark, quorum.epoch)
     quorum._note_snapshot(id, b"".join(encode(id, quorum.voters, [], 0, 0, recovery)))
     quorum.take_snapshot(id, iter(()), 0)

@@ -135,7 +135,8 @@ def random_cluster(seed):
     nodes = [Broker(id, f"r{id % racks}") for id in range(racks * per_rack)]
     partitions = []
     for name in range(random.randint(1, 12)):
-        factor, scale = random.randint(1, 3), random.choice([0, 1, 10, 100]) * MB
+        factor = random.randint(1, 3)
+        scale = random.choice([0, 1, 10, 100]) * MB
         hosts = random.sample(range(len(nodes) + 1), random.randint(3, len(nodes)))  # the last one is gone
         for index in range(random.choice([1, 2, 6, 25])):
             loads = (int(scale * random.lognormvariate(0, 0.7)) for _ in range(2))

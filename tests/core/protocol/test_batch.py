@@ -124,7 +124,8 @@ def test_aiokafka_reads_ours_and_we_read_aiokafkas(compression: int) -> None:
 
 
 def test_batches_stand_one_behind_the_other() -> None:
-    one, two = build_batch([Record(0, 1, None, b"a")]), build_batch([Record(1, 1, None, b"b")], base_offset=1)
+    one = build_batch([Record(0, 1, None, b"a")])
+    two = build_batch([Record(1, 1, None, b"b")], base_offset=1)
     assert [batch.base_offset for batch in read_batches(one + two)] == [0, 1]
     assert list(read_batches(b"")) == []
 

@@ -25,7 +25,8 @@ def test_every_message_round_trips_in_every_version_and_at_any_place_in_a_buffer
         assert b"".join(codec.chunk_encoder(cls, version)(made)) == encoded
         decode = codec.decoder(cls, version)
         assert decode(encoded, 0, len(encoded)) == (made, len(encoded))
-        around, stop = b"before" + encoded + b"behind", 6 + len(encoded)
+        around = b"before" + encoded + b"behind"
+        stop = 6 + len(encoded)
         for buffer, end in product((around, memoryview(around), memoryview(bytearray(around))), (stop, len(around))):
             assert decode(buffer, 6, end) == (made, stop)
 

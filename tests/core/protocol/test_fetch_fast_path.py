@@ -27,7 +27,8 @@ from tests.support.wire import message_values
 
 VERSIONS = range(4, 19)
 ID = bytes(range(16))
-INT, LONG = st.integers(-(1 << 31), (1 << 31) - 1), st.integers(-(1 << 63), (1 << 63) - 1)
+INT = st.integers(-(1 << 31), (1 << 31) - 1)
+LONG = st.integers(-(1 << 63), (1 << 63) - 1)
 
 
 def request_of(part: FetchPartition, **others: Any) -> FetchRequest:
@@ -46,7 +47,8 @@ def read(decode: Any, data: bytes, start: int = 0) -> Any:
 
 
 def same(version: int, data: bytes, start: int = 0) -> bool:
-    ours, theirs = fetch_fast_path.decoder(FetchRequest, version), codec.decoder(FetchRequest, version)
+    ours = fetch_fast_path.decoder(FetchRequest, version)
+    theirs = codec.decoder(FetchRequest, version)
     return bool(read(ours, data, start) == read(theirs, data, start))
 
 
@@ -82,7 +84,8 @@ def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: in
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_other_requests_are_handled_as_by_the_general_codec(version: int) -> None:
-    part, names = FetchPartition(0, fetch_offset=1), ForgottenTopic(topic_id=ID, partitions=[1])
+    part = FetchPartition(0, fetch_offset=1)
+    names = ForgottenTopic(topic_id=ID, partitions=[1])
     others = [message_values.arbitrary(FetchRequest, version, Random(seed)) for seed in range(50)]
     others += (
         []

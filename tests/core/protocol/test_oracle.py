@@ -71,7 +71,8 @@ def test_kio_agrees_on_what_is_neither_request_nor_response(cls: type[Any]) -> N
 
 
 def check(cls: type[Any], version: int, theirs: Any) -> None:
-    read, write = entity_reader(theirs), entity_writer(theirs)
+    read = entity_reader(theirs)
+    write = entity_writer(theirs)
     for seed in range(2):
         made = KioValues(version, Random(seed)).struct(cls)
         encoded = codec.encoder(cls, version)(made)
@@ -86,7 +87,8 @@ def check(cls: type[Any], version: int, theirs: Any) -> None:
 def test_a_byte_that_differs_would_be_seen() -> None:
     api = APIS[3]
     encoded = codec.encoder(api.request, 9)(api.request(allow_auto_topic_creation=True))
-    read, write = entity_reader(load_request_schema(3, 9)), entity_writer(load_request_schema(3, 9))
+    read = entity_reader(load_request_schema(3, 9))
+    write = entity_writer(load_request_schema(3, 9))
     written = io.BytesIO()
     write(written, read(encoded.replace(b"\x01\x01", b"\x01\x00"), 0)[0])
     assert written.getvalue() != encoded

@@ -139,7 +139,8 @@ def test_hostile_tag_sections_are_refused() -> None:
 
 
 def test_precompiled_readers_and_writers_round_trip() -> None:
-    pack, unpack = primitives.number_writers("i"), primitives.number_readers("i")
+    pack = primitives.number_writers("i")
+    unpack = primitives.number_readers("i")
     numbers = (1, -2, 3)
     assert unpack[3](pack[3](*numbers), 0) == numbers
     assert primitives.text_readers()[3](b"xabc", 1) == (b"abc",)

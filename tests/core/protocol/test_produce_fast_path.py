@@ -44,7 +44,8 @@ def read(decode: Any, data: bytes, start: int = 0) -> Any:
 
 
 def same(version: int, data: bytes, start: int = 0) -> bool:
-    ours, theirs = produce_fast_path.decoder(ProduceRequest, version), codec.decoder(ProduceRequest, version)
+    ours = produce_fast_path.decoder(ProduceRequest, version)
+    theirs = codec.decoder(ProduceRequest, version)
     return bool(read(ours, data, start) == read(theirs, data, start))
 
 

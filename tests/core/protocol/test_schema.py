@@ -42,7 +42,8 @@ def test_defaults_are_the_declared_ones_or_the_types() -> None:
 
 
 def test_lists_are_fresh_and_structs_that_stand_alone_are_shared_and_cannot_change() -> None:
-    one, two = Sample(), Sample()
+    one = Sample()
+    two = Sample()
     one.numbers.append(1)
     assert two.numbers == []
     assert one.place is two.place

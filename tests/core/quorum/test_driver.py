@@ -77,7 +77,8 @@ def recovered(node: Node) -> list[bytes]:
 
 
 def leading(node: Node | None = None) -> tuple[Node, Machine]:
-    node, machine = node or Node(), Machine()
+    node = node or Node()
+    machine = Machine()
     node.quorum.load(machine)
     node.quorum.start()
     return node, machine
@@ -99,7 +100,8 @@ def test_the_election_is_durable_before_the_epoch_is_opened() -> None:
     node = Node()
     node.quorum.load(Machine())
     order: list[str] = []
-    write, append = node.files.write_file, node.log.append
+    write = node.files.write_file
+    append = node.log.append
     node.files.write_file = lambda path, content: (order.append("vote"), write(path, content))[1]  # type: ignore[method-assign]
     node.log.append = lambda *args, **more: (order.append("open"), append(*args, **more))[1]  # type: ignore[method-assign,func-returns-value]
     node.quorum.start()
@@ -308,7 +310,8 @@ def test_the_first_node_of_a_grown_quorum_finds_the_others_in_its_log() -> None:
     node = with_voters(lambda node: VoterSet((Voter(node.me), other)))
 
     def load(*listeners: VoterEndpoint) -> QuorumDriver:
-        host, nodes = node.host._replace(links=cast(Any, object())), QuorumNodes(endpoints=listeners)
+        host = node.host._replace(links=cast(Any, object()))
+        nodes = QuorumNodes(endpoints=listeners)
         quorum = QuorumDriver(cast(PartitionLog, node.log), DIRECTORY, host, node.me, node.config, nodes)
         quorum.load(Machine())
         return quorum

@@ -134,7 +134,8 @@ def test_a_leader_that_is_silent_is_replaced() -> None:
 
 def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None:
     """The voters stand one after the other, so that one of them has all the votes."""
-    second, third = replica(me=2), replica(me=3)
+    second = replica(me=2)
+    third = replica(me=3)
     for raft in (second, third):
         raft.observe_leader(2, 1, HERE, 0)
         raft.fetched(0)

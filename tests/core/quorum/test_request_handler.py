@@ -97,7 +97,8 @@ def test_a_node_is_never_told_that_it_is_the_leader() -> None:
 def test_a_node_is_not_told_that_it_leads_even_in_the_current_epoch() -> None:
     """So it goes on: the voter whose disk was replaced asks again, in the epoch of the last answer."""
     world = cluster()
-    leader, other = leader_of(world), follower(world)
+    leader = leader_of(world)
+    other = follower(world)
     epoch = leader.quorum.epoch
     limits = {"max_wait_ms": 0, "max_bytes": 1}
     asked = RaftRequest(RaftRequestType.PRE_VOTE, Voter(other.key), epoch)
@@ -153,7 +154,8 @@ def test_a_fetch_waits_for_new_records_or_its_timeout() -> None:
 
 def test_a_fetch_that_completes_a_majority_commits_at_once() -> None:
     world = cluster()
-    leader, other = leader_of(world), follower(world)
+    leader = leader_of(world)
+    other = follower(world)
     for node in world.nodes.values():
         if node is not leader:
             node.stop(power=False)
@@ -286,7 +288,8 @@ def test_a_slow_replica_gets_a_whole_snapshot_and_the_log_behind_it_while_newer_
         (partition,) = answer.responses[0].partitions
         assert partition.records
         last = list(read_batches(bytes(partition.records)))[-1]
-        offset, epoch = last.next_offset, last.epoch
+        offset = last.next_offset
+        epoch = last.epoch
     fetch(leader, offset, epoch)
     write()
     assert leader.quorum.snapshots.ids() == [leader.quorum.snapshot]

@@ -24,7 +24,9 @@ def taker(files: MemoryFiles, deferred: Deferred, taken: list[SnapshotId]) -> Sn
 
 
 def test_a_snapshot_is_due_after_enough_bytes_unless_one_is_being_written() -> None:
-    files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
+    files = MemoryFiles()
+    deferred = Deferred()
+    taken = list[SnapshotId]()
     snapshots = taker(files, deferred, taken)
     snapshots.appended_bytes = 99
     assert not snapshots.due
@@ -49,7 +51,9 @@ def test_a_snapshot_is_due_after_a_long_replay(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_snapshot_that_cannot_be_written_is_logged_and_not_used(caplog: pytest.LogCaptureFixture) -> None:
-    files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
+    files = MemoryFiles()
+    deferred = Deferred()
+    taken = list[SnapshotId]()
     snapshots = taker(files, deferred, taken)
     files.capacity = 0
     snapshots.take(ID, VoterSet(()), iter([]), 0)

@@ -72,7 +72,8 @@ def test_the_newest_set_counts_until_it_is_cut_off() -> None:
 
 
 def test_a_voter_is_matched_by_its_directory_once_that_is_known() -> None:
-    named, static = ReplicaKey(1, b"a" * 16), ReplicaKey(1, bytes(16))
+    named = ReplicaKey(1, b"a" * 16)
+    static = ReplicaKey(1, bytes(16))
     assert static.matches(named)
     assert not named.matches(static)
     voters = VoterSet((Voter(named),))

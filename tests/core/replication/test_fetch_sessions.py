@@ -81,7 +81,8 @@ class Everything:
         self.last: dict[Key, tuple[int, int]] = {}
 
     def answer(self, hosted: dict[Key, Hosted]) -> list[Told]:
-        room, answers = ROOM, []
+        room = ROOM
+        answers = []
         for key in list(self.asked):
             answer = read(hosted[key], self.asked[key], room)
             room -= len(answer.records)
@@ -157,7 +158,8 @@ class Sessions(RuleBasedStateMachine):
             self.model.last[key] = (-1, -1)
 
     def _answer(self) -> list[Told]:
-        room, answers = ROOM, []
+        room = ROOM
+        answers = []
         for part in self.session.due_in_order():
             part.partition = self.hosted[part.topic, part.asked.partition]
             answer = read(part.partition, part.asked, room)
@@ -204,7 +206,9 @@ def victim(kept: list[Kept], size: int, now_ms: int) -> int | None:
 @given(st.lists(st.tuples(st.sampled_from("cccuur"), st.integers(0, 4), st.integers(0, 70_000)), max_size=40))
 def test_sessions_are_evicted_as_in_a_model(steps: list[tuple[str, int, int]]) -> None:
     slots = 3
-    sessions, kept, now_ms = FetchSessionCache(slots, 1 << 20, numbered()), dict[int, Kept](), 0
+    sessions = FetchSessionCache(slots, 1 << 20, numbered())
+    kept = dict[int, Kept]()
+    now_ms = 0
     for what, number, later_ms in steps:
         now_ms += 1 + later_ms
         if what == "c":
@@ -272,8 +276,10 @@ def test_a_session_beyond_the_memory_limit_is_rejected_or_removed() -> None:
 
 
 def test_stale_sessions_make_room() -> None:
-    sessions, later_ms = FetchSessionCache(100, 100_000, numbered()), EVICTION_MS + 1
-    stale, other = made(sessions, 50, 0), made(sessions, 50, 1)
+    sessions = FetchSessionCache(100, 100_000, numbered())
+    later_ms = EVICTION_MS + 1
+    stale = made(sessions, 50, 0)
+    other = made(sessions, 50, 1)
     assert stale is not None
     assert other is not None
     assert made(sessions, 30, later_ms - 1) is None
@@ -307,7 +313,8 @@ def test_a_follower_is_told_a_watermark_that_moved_after_its_last_answer() -> No
 
 
 def test_removing_a_session_responds_to_its_waiter_and_stops_watching() -> None:
-    sessions, heard = FetchSessionCache(1, 1 << 20, numbered()), list[str]()
+    sessions = FetchSessionCache(1, 1 << 20, numbered())
+    heard = list[str]()
     session = made(sessions, 1, 0)
     assert session is not None
     (part,) = session.partitions.values()

@@ -157,7 +157,8 @@ def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches(
     leader = world.machines[leader_id].broker
 
     def answers() -> bool:
-        partition, now_ms = leader.replicas.get("accounts", 0), leader.env.clock.monotonic_ms()
+        partition = leader.replicas.get("accounts", 0)
+        now_ms = leader.env.clock.monotonic_ms()
         return leader.replicas.lease.covers(partition, leader.handling.services.fetch_sessions, now_ms)
 
     for id in world.machines.keys() - {leader_id, follower_id}:

@@ -6,7 +6,8 @@ from moldau.core.protocol.stored.metadata import MoveDetails
 from moldau.core.replication.move_throttle import MoveThrottle
 from tests.support.metadata.moves import cluster, moved
 
-KEY, REPLICA = (b"id", 0), SimpleNamespace(topic_id=b"id", index=0)
+KEY = (b"id", 0)
+REPLICA = SimpleNamespace(topic_id=b"id", index=0)
 
 
 def throttle_of(node_id, details):

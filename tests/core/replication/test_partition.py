@@ -33,7 +33,8 @@ class Log:
         self.config = LogConfig()
         self.listener: Any = None
         self.refuses: Refusal | None = None
-        self.writes, self.replica = WriteState(), ReplicaState()
+        self.writes = WriteState()
+        self.replica = ReplicaState()
 
     @property
     def earliest_offset(self) -> int:
@@ -173,7 +174,9 @@ def test_only_an_expired_waiter_times_out() -> None:
     log = Log(durable=True)
     log.end_offset = 9
     partition = partition_over(log)
-    early, late, written = Waiter(100), Waiter(200), Waiter(100)
+    early = Waiter(100)
+    late = Waiter(200)
+    written = Waiter(100)
     partition.wait_committed(9, early, "early")
     partition.wait_committed(9, late, "late")
     partition.wait_written(9, written, "written")
@@ -247,7 +250,8 @@ def test_a_waiter_for_a_lower_offset_is_not_held_up_by_an_earlier_waiter() -> No
     log = Log(durable=True)
     log.end_offset = 9
     partition = partition_over(log)
-    late, retry = Waiter(200), Waiter(200)
+    late = Waiter(200)
+    retry = Waiter(200)
     partition.wait_committed(9, late, None)
     partition.wait_committed(4, retry, None)
     log.synced_offset = 4
@@ -279,7 +283,9 @@ def test_a_wait_that_is_added_in_a_callback_completes_at_its_own_offset() -> Non
 
 def deletable(**changes: Any) -> Partition:
     log = Log(durable=True)
-    log.end_offset, log.written_offset, log.synced_offset = 9, 9, 7
+    log.end_offset = 9
+    log.written_offset = 9
+    log.synced_offset = 7
     log.config = LogConfig(**changes)
     return partition_over(log)
 
@@ -326,7 +332,8 @@ def led_with_followers(state: PartitionImage, committed: int, *, min_isr: int = 
     for value in (b"a", b"b", b"c"):
         append(log, [value], 3)
     rig.settle()
-    partition, overseer = Partition(log, 4, internal=True), Overseer()
+    partition = Partition(log, 4, internal=True)
+    overseer = Overseer()
     partition.start_replication(IsrState(1, state, log.end_offset, 0, lambda _id, _epoch: True), overseer, committed)
     return partition, overseer
 
@@ -349,7 +356,8 @@ def test_a_fetch_with_an_old_broker_epoch_is_ignored() -> None:
 
 @pytest.mark.parametrize("known", [0, 1], ids=["a new producer", "a known one"])
 def test_batches_after_a_failed_write_get_its_storage_error(known: int) -> None:
-    rig, refused = LogRig(), RejectedBatches()
+    rig = LogRig()
+    refused = RejectedBatches()
     log = rig.log()
     partition = Partition(log, 0, internal=False, refused=refused)
     append(log, [b"x"], sender=Sender(7 if known else 8, 0, 0))

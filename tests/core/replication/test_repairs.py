@@ -83,7 +83,8 @@ class Cluster:
         self.until(lambda: id in self.running(), 5)
 
     def flip(self, id: int) -> None:
-        disk, path = self.world.machines[id].disk, segment_paths(DIRECTORY, self.bases[1])[0]
+        disk = self.world.machines[id].disk
+        path = segment_paths(DIRECTORY, self.bases[1])[0]
         handle = disk.open_write(path)
         disk.pwrite(handle, b"y", 100)
         disk.close(handle)
@@ -185,8 +186,10 @@ def test_a_replica_without_its_tail_makes_no_other_truncate(cluster: Cluster, se
 
 
 def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> None:
-    leader, follower = cluster.state.leader, cluster.state.leader % 3 + 1
-    partition, offset = cluster.broker(leader).replicas.get(TOPIC, 0), cluster.bases[1]
+    leader = cluster.state.leader
+    follower = cluster.state.leader % 3 + 1
+    partition = cluster.broker(leader).replicas.get(TOPIC, 0)
+    offset = cluster.bases[1]
 
     def serve() -> None:
         partition.fetched_by(follower, -1, offset, 0)

@@ -172,7 +172,8 @@ def test_a_deleted_topic_tells_everyone_and_goes(node: Node) -> None:
     append(partition.log, [b"a"])
     node.rig.settle()
     append(partition.log, [b"b"])
-    writer, reader = Waiter(), Waiter()
+    writer = Waiter()
+    reader = Waiter()
     partition.wait_committed(2, writer, None)
     partition.fetch_waiters[reader] = None
     node.apply(without(image, "orders"))
@@ -294,7 +295,8 @@ def test_nothing_is_hosted_of_a_cluster_without_topics(node: Node) -> None:
 def test_settings_reach_open_logs_and_the_watermark_never_moves_back_for_them(node: Node) -> None:
     image = with_topics(NewTopic("orders", 1), NewTopic("other", 1))
     node.apply(image)
-    orders, other = node.partition("orders"), node.partition("other")
+    orders = node.partition("orders")
+    other = node.partition("other")
     append(orders.log, [b"a"])
     node.rig.turn()
     assert orders.high_watermark == 0
@@ -369,7 +371,8 @@ def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node
 )
 def test_a_compacted_log_from_an_earlier_assignment_is_copied_again(node, policy, now, is_kept):
     image = with_topics(NewTopic("orders", 1))
-    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=(policy,))
+    topic = image.topics_by_name["orders"]
+    node.configs["orders"] = LogConfig(cleanup_policy=(policy,))
     away = topic.partitions[0]._replace(leader=9, replicas=(9,), isr=(9,), directories=())
     log = node.rig.directory.create_log("orders", 0, topic.id, node.configs["orders"])
     append(log, [b"deleted meanwhile"])
@@ -386,7 +389,8 @@ def test_a_compacted_log_from_an_earlier_assignment_is_copied_again(node, policy
 @pytest.mark.parametrize(("leader", "is_kept"), [(8, False), (9, True)])
 def test_the_first_copy_of_a_compacted_log_comes_from_one_leader(node, adding, leader, is_kept):
     image = with_topics(NewTopic("orders", 1))
-    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=("compact",))
+    topic = image.topics_by_name["orders"]
+    node.configs["orders"] = LogConfig(cleanup_policy=("compact",))
     state = topic.partitions[0]._replace(leader=9, replicas=(9, 8, NODE), isr=(9, 8), directories=(), adding=adding)
     node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
     node.apply(changed(image, "orders", state))
@@ -414,7 +418,8 @@ def test_a_follower_knows_that_its_first_copy_began_under_another_leader(node, l
 @pytest.mark.parametrize("was_in_sync", [False, True])
 def test_a_first_copy_is_remembered_across_a_restart(node, was_in_sync):
     image = with_topics(NewTopic("orders", 1))
-    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=("compact",))
+    topic = image.topics_by_name["orders"]
+    node.configs["orders"] = LogConfig(cleanup_policy=("compact",))
     state = topic.partitions[0]._replace(leader=9, replicas=(9, 8, NODE), isr=(9, 8), directories=())
     node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
     node.apply(changed(image, "orders", state))
@@ -461,7 +466,8 @@ def test_fencing_a_follower_releases_waiting_acknowledgements() -> None:
     """Its partitions change first: then it is nearly in sync, and counts. No record follows, since producers wait."""
     simulation = Simulation(1)
     simulation.heal()
-    controller, leader = simulation.controller, simulation.nodes[1]
+    controller = simulation.controller
+    leader = simulation.nodes[1]
     simulation.crash(3, power=False)
     simulation.write()
     for _ in range(5):

@@ -113,7 +113,8 @@ def run(*arguments: str) -> str:
 
 @pytest.mark.slow
 def test_no_secret_leaves_the_process(tmp_path: Path) -> None:
-    port, metrics_port = free_port(), free_port()
+    port = free_port()
+    metrics_port = free_port()
     given = settings(tmp_path, port, metrics_port)
     file = tmp_path / "server.properties"
     file.write_text("".join(f"{key}={value}\n" for key, value in given.items()))

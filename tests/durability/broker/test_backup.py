@@ -52,7 +52,8 @@ from tests.support.workloads.transaction_history import Attempt, History, Outcom
 
 pytestmark = pytest.mark.slow
 
-PARTITIONS, READERS = 4, "readers-of-orders"
+PARTITIONS = 4
+READERS = "readers-of-orders"
 PYTHON_TRANSFORMER = [sys.executable, "-m", "tests.support.clients.transformer"]
 USER, PASSWORD = "alice", "pencil"
 RIGHTS = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
@@ -175,7 +176,8 @@ def test_a_backup_under_load_restores_consistently(tmp_path: Path, result: Resul
                 assert visible_topics(for_users) == [INPUT]
                 broken, read, seen = broken_promises(restored, *told, load)
             assert broken[:20] == [], f"{len(broken)} problems in round {number}, moments from seed {seed}"
-            records, transactions = records + read, transactions + seen
+            records = records + read
+            transactions = transactions + seen
             if target.suffix != ".tar":
                 previous = ["--previous", str(target)]
         load.stop()
@@ -217,7 +219,8 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
             worker.start()
         make_user(cluster.bootstrap)
         wait_until(lambda: len(commits_of([member])) == PARTITIONS, "the group has committed")
-        before, commits = producer.sends(), commits_of([member])
+        before = producer.sends()
+        commits = commits_of([member])
         for id, node in cluster.nodes.items():
             moldau("backup", str(tmp_path / f"backup-{id}"), "--data-dir", str(node.data_dir))
         for worker in (producer, member):

@@ -33,7 +33,8 @@ def write(broker: MoldauBroker, model: Model, dice: random.Random) -> None:
     """Two segments or so; every record is acknowledged, so the model is what the log says."""
     producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 5, "log_level": 0})
     for number in range(2500):
-        key, value = b"key-%d" % dice.randrange(KEYS), b"%d-" % number + dice.randbytes(900)
+        key = b"key-%d" % dice.randrange(KEYS)
+        value = b"%d-" % number + dice.randbytes(900)
         model[key] = value
         producer.produce("killed", value, key=key)
         producer.poll(0)

@@ -69,7 +69,8 @@ def test_each_record_is_processed_once_whoever_is_killed(tmp_path: Path, result:
         broker = stack.enter_context(chosen(tmp_path, CONFIGS))
         make_topic(broker.bootstrap, INPUT, PARTITIONS)
         make_topic(broker.bootstrap, OUTPUT, OUTPUT_PARTITIONS)
-        feeder, reader = IdempotentProducer(broker, INPUT, PARTITIONS, "feeder", pause_s=0.004), StableReader(broker)
+        feeder = IdempotentProducer(broker, INPUT, PARTITIONS, "feeder", pause_s=0.004)
+        reader = StableReader(broker)
         feeder.start()
         reader.start()
         clients = [

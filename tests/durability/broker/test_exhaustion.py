@@ -32,7 +32,8 @@ from tests.support.workloads.connection_storm import ConnectionStorm
 
 pytestmark = [pytest.mark.slow, *scale.alone_in_prove()]
 
-KIB, MIB = 1 << 10, 1 << 20
+KIB = 1 << 10
+MIB = 1 << 20
 NOW_MS = time.time_ns() // 1_000_000  # retention would take older records away, half a minute after the start
 BATCH = make_batch(timestamp=NOW_MS)
 IDLE_CONNECTIONS = scale.amount("idle_connections", test=500, prove=9000)

@@ -58,7 +58,8 @@ def test_a_flipped_bit_in_a_closed_segment_is_reported_and_not_served(
         produce(bootstrap, "t")
     segments = sorted((tmp_path / "t-0").glob("*.log"))
     assert len(segments) > 3
-    victim, following = segments[1], int(segments[2].stem)
+    victim = segments[1]
+    following = int(segments[2].stem)
     content = bytearray(victim.read_bytes())
     second = int.from_bytes(content[8:12], "big") + 12  # where its second batch begins
     content[second + (300 if where == "records" else 6)] ^= 0x10

@@ -29,7 +29,9 @@ from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer
 
 pytestmark = pytest.mark.external
 
-NAME, PARTITIONS, KEYS = "sums", 2, 4
+NAME = "sums"
+PARTITIONS = 2
+KEYS = 4
 CONFIGS = {"offsets.topic.num.partitions": "4", "transaction.state.log.num.partitions": "4"}
 RESTART_EVERY_S = 10.0
 

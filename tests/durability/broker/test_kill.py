@@ -28,7 +28,9 @@ from tests.support.workloads.producer_load import (
 pytestmark = pytest.mark.slow
 
 Producer = IdempotentProducer | OtherProducer | RawProducer
-TOPIC, GROUP, PARTITIONS = "orders", "readers", 4
+TOPIC = "orders"
+GROUP = "readers"
+PARTITIONS = 4
 LONGEST_RUN_S = 2.0 if proving() else 0.5  # between two kills
 # Every few batches: the files of some checkpoints are older than their points.
 OFTEN = {"moldau.log.checkpoint.bytes": "20000"}

@@ -22,7 +22,8 @@ from tests.support.workloads.producer_load import read_all
 
 pytestmark = pytest.mark.external
 
-TOPIC, PARTITIONS = "orders", 20
+TOPIC = "orders"
+PARTITIONS = 20
 
 
 def produce(connection: Wire, value: bytes) -> list[int]:

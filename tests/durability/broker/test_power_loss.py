@@ -20,7 +20,8 @@ from tests.support.workloads.producer_load import IdempotentProducer, RawProduce
 
 pytestmark = pytest.mark.external
 
-TOPIC, PARTITIONS = "orders", 3
+TOPIC = "orders"
+PARTITIONS = 3
 
 
 def acknowledged(producers: Iterable[IdempotentProducer | RawProducer]) -> int:

@@ -29,7 +29,8 @@ from tests.support.wire.topic_admin import end_offsets, make_topic
 
 pytestmark = [pytest.mark.prove, pytest.mark.alone]
 
-TOPIC, PARTITIONS = "big", 16
+TOPIC = "big"
+PARTITIONS = 16
 BYTES = 1 << 30
 VALUE = b"abcdefghij" * 100
 LIMIT_S = 2.0

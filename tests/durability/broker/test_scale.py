@@ -21,7 +21,8 @@ from tests.support.workloads.producer_load import CommittingConsumer, Idempotent
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200), *alone_in_prove()]
 
-KIB, MIB = 1 << 10, 1 << 20
+KIB = 1 << 10
+MIB = 1 << 20
 PER_TOPIC = 500
 
 
@@ -109,10 +110,12 @@ def test_memory_does_not_grow_under_a_long_mixed_load(tmp_path: Path, result: Re
         members = [CommittingConsumer(broker, "soak", "readers", f"member-{n}") for n in range(2)]
         for worker in (*workers, *raw, *members):
             worker.start()
-        memory, slowest = [], []
+        memory = []
+        slowest = []
         with Wire(broker.host, broker.port) as wire:
             for third in range(3):
-                times, until = [], time.monotonic() + seconds / 3
+                times = []
+                until = time.monotonic() + seconds / 3
                 while time.monotonic() < until:
                     begun = time.monotonic()
                     wire.call(produce_request("soak", 3, [b"probe"]), ProduceResponse, 9)

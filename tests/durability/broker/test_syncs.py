@@ -92,7 +92,8 @@ def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: F
         watcher = Watcher(broker, 0)
         watcher.wait_for(b"before")
         broker.delay_syncs(DELAY_MS)
-        answered, shown = [], []
+        answered = []
+        shown = []
         for number in range(3):
             value = b"slow %d" % number
             begun = time.monotonic()

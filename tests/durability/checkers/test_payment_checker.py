@@ -9,7 +9,9 @@ from tests.support.faults.fault_cluster import Fencing
 from tests.support.workloads.payment_checker import EACH, Payer, problems, value
 from tests.support.workloads.transaction_history import Outcome
 
-COMMITTED, ABORTED, UNKNOWN = Outcome.COMMITTED, Outcome.ABORTED, Outcome.UNKNOWN
+COMMITTED = Outcome.COMMITTED
+ABORTED = Outcome.ABORTED
+UNKNOWN = Outcome.UNKNOWN
 PAYER = Payer("p", [COMMITTED, ABORTED, UNKNOWN, COMMITTED, UNKNOWN], 4)
 FINE = [(number, part) for number in (0, 3) for part in range(EACH)]
 

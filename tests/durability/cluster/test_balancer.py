@@ -31,7 +31,9 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
-TRIPLE, PAIR, SINGLE = "triple", "pair", "single"
+TRIPLE = "triple"
+PAIR = "pair"
+SINGLE = "single"
 PARTITIONS = range(4)
 RATE = 300_000
 AHEAD = 1000  # records of a kilobyte in each partition before the first move
@@ -165,7 +167,8 @@ def copy_rate(node: MoldauBroker) -> float:
         return sum(map(written_bytes, paths))
 
     wait_until(lambda: stored() > RATE, "the throttle's first credit is spent")
-    began, before = time.monotonic(), stored()
+    began = time.monotonic()
+    before = stored()
     wait_until(lambda: stored() > before + 3 * RATE, "the new node copies")
     return (stored() - before) / (time.monotonic() - began)
 
@@ -175,7 +178,8 @@ def expected_numbers(sent: int) -> dict[int, list[int]]:
 
 
 def test_an_empty_node_is_filled_and_a_killed_one_is_replaced(tmp_path: Path) -> None:
-    stop, ahead = Event(), Event()
+    stop = Event()
+    ahead = Event()
     configs = CONFIGS | {"broker.session.timeout.ms": "4000", "broker.heartbeat.interval.ms": "500"}
     with Cluster(tmp_path, configs) as cluster, ThreadPoolExecutor(1) as pool:
         make_topic(cluster.bootstrap, PAIR, 4, replicas=[[1, 2], [2, 1]] * 2)
@@ -196,7 +200,9 @@ def test_an_empty_node_is_filled_and_a_killed_one_is_replaced(tmp_path: Path) ->
 
 @pytest.mark.prove
 def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_load(tmp_path: Path) -> None:
-    stop, stop_probe, ahead = Event(), Event(), {TRIPLE: Event(), SINGLE: Event()}
+    stop = Event()
+    stop_probe = Event()
+    ahead = {TRIPLE: Event(), SINGLE: Event()}
     with Cluster(tmp_path, CONFIGS) as cluster, ThreadPoolExecutor(3) as pool:
         try:
             make_topic(cluster.bootstrap, SINGLE, 4, replicas=[[1], [2], [3], [1]])

@@ -54,7 +54,10 @@ from tests.support.workloads.transaction_history import problems_of_reader
 
 pytestmark = pytest.mark.external
 
-TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
+TOPIC = "orders"
+PAYMENTS = "payments"
+GROUP = "readers"
+PARTITIONS = 3
 FAULTS_MIN = 3  # however short the run is
 CONFIGS = {
     "min.insync.replicas": "2",
@@ -275,7 +278,8 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
 def test_no_acknowledged_record_is_lost_when_either_kind_of_leader_of_a_mixed_cluster_is_killed(tmp_path: Path) -> None:
     requirements.need_peer()
     with FaultCluster(tmp_path, CONFIGS | {"auto.leader.rebalance.enable": "false"}, kafkas=1) as cluster:
-        moldau, kafka = cluster.nodes[1], cluster.nodes[NODES]
+        moldau = cluster.nodes[1]
+        kafka = cluster.nodes[NODES]
         make_topic(moldau.bootstrap, TOPIC, replicas=[(1, NODES, 2)])
         producer = IdempotentProducer(cluster, TOPIC, 1, "confluent", pause_s=0.05)
 

@@ -89,7 +89,8 @@ def move(cluster: Cluster, replicas: list[list[int]]) -> None:
 
 
 def test_partitions_move_under_load(tmp_path: Path) -> None:
-    ahead, stop = Event(), Event()
+    ahead = Event()
+    stop = Event()
     with Cluster(tmp_path) as cluster, ThreadPoolExecutor() as pool:
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
         on_first = [[1]] * len(PARTITIONS)

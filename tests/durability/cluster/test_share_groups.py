@@ -18,7 +18,8 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import read_all
 from tests.support.workloads.share_workers import ACCEPTED, ACCEPTING, CLIENT, REJECTED, TOPIC, History, Workers
 
-LETTERS, PARTITIONS = "dlq.jobs", 2
+LETTERS = "dlq.jobs"
+PARTITIONS = 2
 ROUNDS = amount("share_kills", test=4, prove=200)
 PAUSE_S = 0.01 if proving() else 0.1  # between two batches of ten jobs
 # A killed worker keeps its partitions until its session ends.
@@ -77,7 +78,8 @@ def check_all_jobs_finish(cluster, workers, jobs):
 
 def kill_nodes(cluster, number, workers, jobs):
     """Kill the node of one role. Later rounds also move the roles, and sometimes kill all nodes at once."""
-    rng, roles = random.Random(number), (*ROLES, LETTERS)
+    rng = random.Random(number)
+    roles = (*ROLES, LETTERS)
     is_later = number >= len(roles)
     if is_later:
         share_cluster.move_leader(cluster, rng.choice(roles), rng.choice(list(cluster.nodes)))

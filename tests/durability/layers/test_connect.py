@@ -41,7 +41,8 @@ def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     lines = 0
-    log, out = tmp_path / "log", tmp_path / "out"
+    log = tmp_path / "log"
+    out = tmp_path / "out"
     log.touch()
     with chosen(tmp_path / "broker", SMALL) as broker:
         make_topic(broker.bootstrap, "lines", PARTITIONS)

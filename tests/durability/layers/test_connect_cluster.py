@@ -38,7 +38,8 @@ class Pipeline:
     def __init__(self, directory: Path, bootstrap: str, workers: list[WorkerProcess]) -> None:
         self.workers = workers
         self.connection = Connection.build(bootstrap, "")
-        self.files, self.output = Files(directory / "files"), directory / "out"
+        self.files = Files(directory / "files")
+        self.output = directory / "out"
         self.files.grow("abc", 10)
         self._stops = threading.Event()
         self._writer = threading.Thread(target=self._write, daemon=True)

@@ -32,7 +32,8 @@ def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> N
     rounds = amount("event_kills", test=2, prove=200)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
-    journal, database = tmp_path / "journal", tmp_path / "view.db"
+    journal = tmp_path / "journal"
+    database = tmp_path / "view.db"
     journal.touch()
     with MoldauBroker(tmp_path / "broker") as broker:
         starts = 0

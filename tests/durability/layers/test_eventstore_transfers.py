@@ -123,7 +123,8 @@ def test_transfers_survive_faults(brokers: str, partitions: int, tmp_path: Path,
         events = asyncio.run(history(cluster.bootstrap))
         for node in cluster.running.values():
             node.kill()  # the last node of a cluster would wait for a controller
-    done, refused = clients.ids("done"), clients.ids("refused")
+    done = clients.ids("done")
+    refused = clients.ids("refused")
     problems = bank.problems(events, ACCOUNTS, done, refused)
     result(rounds=rounds, acknowledged=len(done), refused=len(refused), problems=len(problems))
     assert problems == [], f"seed {seed}"

@@ -40,7 +40,8 @@ def write(server: MariaDB, rows: int, seed: int, stopping: threading.Event) -> N
     while not stopping.wait(0.05):
         with suppress(pymysql.MySQLError), server.connect(autocommit=False) as connection:
             while not stopping.wait(0.1):
-                one, other = chance.randrange(rows), chance.randrange(rows)
+                one = chance.randrange(rows)
+                other = chance.randrange(rows)
                 cursor = connection.cursor()
                 cursor.execute(
                     f"UPDATE items SET n = n + 1 WHERE id >= {one} ORDER BY id LIMIT {chance.choice([1, 1, 1, 30])}"
@@ -87,7 +88,8 @@ def worker_command(directory: Path, bootstrap: str, server: MariaDB) -> list[str
 @pytest.mark.timeout(7200)
 def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: Result) -> None:
     kills = amount("mysql_capture_kills", test=2, prove=30)  # during the snapshot, and as many after it
-    rows, seed = 2000 * kills, random.randrange(1 << 32)
+    rows = 2000 * kills
+    seed = random.randrange(1 << 32)
     victims = itertools.cycle(("worker", "database", "broker"))
     stopping = threading.Event()
     with ExitStack() as stack:

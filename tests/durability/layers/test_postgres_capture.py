@@ -41,7 +41,8 @@ def write(address: str, seed: int, rows: int, stopping: threading.Event) -> None
     while not stopping.wait(0.05):
         with suppress(psycopg.OperationalError), closing(psycopg.connect(address)) as connection:
             while not stopping.wait(0.02):
-                key, other = chance.randrange(rows), chance.randrange(2 * rows)
+                key = chance.randrange(rows)
+                other = chance.randrange(2 * rows)
                 statements = [
                     f"UPDATE accounts SET version = version + 1 WHERE id BETWEEN {key} AND {key + other % 8}",
                     f"DELETE FROM accounts WHERE id = {key}",
@@ -70,8 +71,10 @@ class Replica:
         for message in self.consumer.consume(5000, 0.02):
             if message.error() or message.value() is None:
                 continue
-            change, key = json.loads(message.value()), json.loads(message.key())["id"]
-            op, version = change["op"], self.rows.pop(key, None)
+            change = json.loads(message.value())
+            key = json.loads(message.key())["id"]
+            op = change["op"]
+            version = self.rows.pop(key, None)
             assert (version is None) == (op in "rc"), change
             assert op != "u" or change["after"]["version"] == version + 1, change
             identity = (key, 0 if op == "r" else change["source"]["lsn"], op)
@@ -97,7 +100,8 @@ class Worker:
             "value.converter": "JsonConverter",
             "value.converter.schemas.enable": "false",
         }
-        self._connector, worker = directory / "connector.json", directory / "worker.properties"
+        self._connector = directory / "connector.json"
+        worker = directory / "worker.properties"
         worker.write_text(
             f"listeners=http://127.0.0.1:{free_port()}\nmoldau.restart.delay.max.ms=500\nmoldau.restart.delay.ms=100\n"
         )
@@ -122,7 +126,8 @@ def test_each_change_is_in_the_topic_once(tmp_path: Path, result: Result, kills:
     rows = 5000 * kills
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
-    moments, stopping = random.Random(seed), threading.Event()
+    moments = random.Random(seed)
+    stopping = threading.Event()
     with ExitStack() as stack:
         server = PostgreSQL(settings=f"{SERVER_SETTINGS}deadlock_timeout = 50ms\n")
         stack.callback(server.stop)
@@ -134,7 +139,8 @@ def test_each_change_is_in_the_topic_once(tmp_path: Path, result: Result, kills:
                 f"INSERT INTO accounts SELECT generate_series(0, {rows}), 0",
             )
         make_topic(broker.bootstrap, TOPIC, PARTITIONS)
-        replica, worker = Replica(broker.bootstrap), Worker(tmp_path, broker.bootstrap, database)
+        replica = Replica(broker.bootstrap)
+        worker = Worker(tmp_path, broker.bootstrap, database)
         stack.callback(replica.consumer.close)
         writers = [
             threading.Thread(target=write, args=(server.address, seed + n, rows, stopping)) for n in range(WRITERS)

@@ -52,7 +52,8 @@ COLUMNS = {
     "numbers": ("bigint[]", "ARRAY[n, NULL]"),
     "place": ("point", "point(n, 0.5)"),
 }
-NAMES, VALUES = ", ".join(COLUMNS), ", ".join(value for _, value in COLUMNS.values())
+NAMES = ", ".join(COLUMNS)
+VALUES = ", ".join(value for _, value in COLUMNS.values())
 # Stored out of line, so that the log has no value for it unless it changes.
 LARGE = "CASE WHEN n % 10 = 0 THEN repeat(md5(n::text), 100) END"
 ROWS = f"SELECT id, md5(ROW({NAMES}, large)::text) FROM things"
@@ -68,7 +69,8 @@ def query(server: PostgreSQL, statement: str) -> list[tuple[Any, ...]]:
 
 
 def change(chance: random.Random, rows: int) -> str:
-    key, number = chance.randrange(rows), chance.randrange(1 << 30)
+    key = chance.randrange(rows)
+    number = chance.randrange(1 << 30)
     given = f"FROM (SELECT {number}::bigint AS n) AS given"
     return chance.choice(
         [
@@ -130,7 +132,8 @@ class Worker:
 
 @pytest.mark.timeout(7200)
 def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Result) -> None:
-    rounds, rows = amount("replica_rounds", test=1, prove=10), amount("replica_rows", test=3000, prove=100_000)
+    rounds = amount("replica_rounds", test=1, prove=10)
+    rows = amount("replica_rows", test=3000, prove=100_000)
     seed = random.randrange(1 << 32)
     stopping = threading.Event()
     with ExitStack() as stack:
@@ -170,7 +173,8 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
                 victim.start()
 
         in_snapshot: list[bool] = []
-        everything, chance = [worker, broker, source, replica], random.Random(seed)
+        everything = [worker, broker, source, replica]
+        chance = random.Random(seed)
         kill_each(chance.sample(everything, 4 if rounds > 1 else 1))
         wait_until(
             lambda: events("op <> 'r'") > 0, f"the stream follows the snapshot (seed {seed})", timeout_s=timeout_s

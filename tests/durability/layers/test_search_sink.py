@@ -30,7 +30,9 @@ class Writer(threading.Thread):
 
     def __init__(self, log: Path) -> None:
         super().__init__(daemon=True)
-        self.log, self.lines, self.stopped = log, 0, threading.Event()
+        self.log = log
+        self.lines = 0
+        self.stopped = threading.Event()
 
     def run(self) -> None:
         while not self.stopped.wait(0.05):
@@ -106,6 +108,7 @@ def test_no_document_is_lost_or_doubled(tmp_path: Path, result: Result) -> None:
             worker.kill()
             worker.wait()
         found = numbers(search)
-    lost, doubled = len(set(range(writer.lines)) - set(found)), len(found) - len(set(found))
+    lost = len(set(range(writer.lines)) - set(found))
+    doubled = len(found) - len(set(found))
     result(rounds=len(victims), lines=writer.lines, lost=lost, doubled=doubled)
     assert (lost, doubled) == (0, 0), f"seed {seed}"

@@ -122,7 +122,8 @@ def wrong(sent: int, rows: dict[str, list[dict[str, Any]]]) -> list[str]:
     windows: dict[tuple[str, int], Sums] = defaultdict(lambda: Sums(0, 0))
     totals: dict[str, Sums] = defaultdict(lambda: Sums(0, 0))
     for number in range(sent):
-        user, window = user_of(number), (BEGIN + number) // WINDOW_MS * WINDOW_MS
+        user = user_of(number)
+        window = (BEGIN + number) // WINDOW_MS * WINDOW_MS
         windows[user, window] = Sums(windows[user, window].n + 1, windows[user, window].total + number)
         totals[user] = Sums(totals[user].n + 1, totals[user].total + number)
     found = [((row["user"], row["window_start"]), Sums(row["n"], row["total"])) for row in rows["windowed"]]

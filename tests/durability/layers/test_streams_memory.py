@@ -137,7 +137,9 @@ def run(arguments: list[str], log: Path, keys: int, last: list[int]) -> dict[str
 )
 def test_memory_stays_within_the_budget(kind: str, share: float, tmp_path: Path, result: Result) -> None:
     keys = amount("state_keys", test=1_000_000, prove=10_000_000)
-    budget, state, log = int(keys * KEY_BYTES * share), tmp_path / "state", tmp_path / "program.log"
+    budget = int(keys * KEY_BYTES * share)
+    state = tmp_path / "state"
+    log = tmp_path / "program.log"
     figures = {}
     # Compile the kernels into their cache: the first run after an installation needs more memory.
     columns(FetchedPartition("amounts", 0, 0, 1, [RecordBatch(build_batch([Record(0, 0, b"", b"")]))], 1))

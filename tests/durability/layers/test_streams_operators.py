@@ -126,7 +126,8 @@ def expected_results(sent: int) -> dict[str, Counter[tuple[int, ...]]]:
 
 
 def test_a_backlog_and_hung_calls_time_out_no_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    numbers, topics = range(30_000), ("slow", "fetched")
+    numbers = range(30_000)
+    topics = ("slow", "fetched")
     with MoldauBroker(tmp_path / "broker", BROKER) as broker:
         connection = Connection.build(broker.bootstrap, "")
         for topic in ("numbers", *topics):

@@ -75,7 +75,8 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, 
     kills = amount("streams_state_kills", test=1, prove=50)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
-    state, log = tmp_path / "state", tmp_path / "program.log"
+    state = tmp_path / "state"
+    log = tmp_path / "program.log"
     with chosen(tmp_path / "broker", {"group.min.session.timeout.ms": "1000"}) as broker:
         connection = Connection.build(broker.bootstrap, "")
         for topic in ("amounts", "sums"):

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.prove  # test_tiered_simulation.py starts replicas from
 def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path):
     with Cluster(tmp_path, tiered_settings(tmp_path / "archive")) as cluster:
         make_topic(cluster.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "9000"}, replicas=[(1, 2)])
-        topic, connection = TieredTopic(cluster.bootstrap), Connection.build(cluster.bootstrap, "", timeout_s=60)
+        topic = TieredTopic(cluster.bootstrap)
+        connection = Connection.build(cluster.bootstrap, "", timeout_s=60)
         early, late = (topic.producer(**{"enable.idempotence": True}) for _ in range(2))
         topic.write(range(100), early)
         topic.write(range(100, 600), late)

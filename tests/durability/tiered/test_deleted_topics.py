@@ -45,7 +45,8 @@ def test_a_deleted_topic_is_restored_after_a_restart_and_a_reuse_of_its_name(tmp
         return {row["id"] for row in json.loads(capsys.readouterr().out) if row["purge_at"]}
 
     with ThreadedBroker(tmp_path / "node", tiered_settings(folder) | QUICK_STAMPS) as broker:
-        moldau, topic = Commands(broker.bootstrap, capsys), uploaded(broker, "logs", 200)
+        moldau = Commands(broker.bootstrap, capsys)
+        topic = uploaded(broker, "logs", 200)
         assert "in remote storage stay" in moldau("topic delete logs --yes")
         wait_until(deleted_ids, "the bucket shows the deletion")
         (first,) = deleted_ids()
@@ -70,7 +71,8 @@ def test_a_deletion_names_the_deadline_and_a_command_that_erases_the_objects(tmp
     folder = tmp_path / "archive"
     settings = tiered_settings(folder) | QUICK_STAMPS | {"moldau.remote.delete.delay.ms": "7200000"}
     with ThreadedBroker(tmp_path / "node", settings) as broker:
-        moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap, "logs")
+        moldau = Commands(broker.bootstrap, capsys)
+        topic = TieredTopic(broker.bootstrap, "logs")
         moldau("apply -f logs.json --yes")
         topic.write(range(100))
         topic.wait_remote(100)
@@ -108,7 +110,8 @@ def test_a_mirror_that_takes_over_the_bucket_leaves_the_objects_of_its_source_al
         uploaded(source, "logs")
         originals = set(objects(folder, "*.log"))
         with ThreadedBroker(tmp_path / "mirror", settings) as target:
-            moldau, copy = Commands(target.bootstrap, capsys), TieredTopic(target.bootstrap)
+            moldau = Commands(target.bootstrap, capsys)
+            copy = TieredTopic(target.bootstrap)
             with BrokerPool(Connection.build(target.bootstrap, "")) as brokers:
                 create_mirror(brokers, "old", {"bootstrap.servers": source.bootstrap})
             wait_until(lambda: copy.offset(LATEST) == 100, "the topic is copied")

@@ -173,7 +173,8 @@ def test_a_reader_continues_after_a_position_whose_event_is_remote(broker, model
 def test_a_projection_is_built_from_remote_events(tmp_path, model):
     model.archive(60)
     table = Table("notes", MetaData(), Column("stream", String(10)), Column("number", Integer))
-    view, url = Projection("notes", tables=[table]), f"sqlite:///{tmp_path}/view.db"
+    view = Projection("notes", tables=[table])
+    url = f"sqlite:///{tmp_path}/view.db"
 
     @view.on(Noted)
     def noted(database, recorded):
@@ -292,7 +293,8 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
     with ThreadedCluster(tmp_path, {**tiered_settings(folder), "log.cleaner.backoff.ms": "100"}) as cluster:
         make_topic(cluster.bootstrap, "events", configs={**CONFIGS, "local.retention.bytes": "9000"}, replicas=[(1,)])
-        model, connection = Model(cluster.bootstrap), Connection.build(cluster.bootstrap, "", timeout_s=60)
+        model = Model(cluster.bootstrap)
+        connection = Connection.build(cluster.bootstrap, "", timeout_s=60)
         model.write(60, [*STREAMS, "gone"])
         model.delete("gone")
         assert "events is tiered" in caplog.text

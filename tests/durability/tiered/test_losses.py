@@ -84,7 +84,8 @@ def test_a_consumer_keeps_its_offset_while_an_empty_leader_looks_for_its_records
 
 def test_a_lost_partition_reuses_no_offset_until_the_loss_is_accepted(tmp_path, broker, capsys):
     make_topic(broker.bootstrap, "logs", configs=TIERED)
-    topic, moldau = TieredTopic(broker.bootstrap), Commands(broker.bootstrap, capsys)
+    topic = TieredTopic(broker.bootstrap)
+    moldau = Commands(broker.bootstrap, capsys)
     topic.write(range(200))
     topic.wait_remote(200)
     moldau("topic alter logs -X remote.log.copy.disable=true -X local.retention.bytes=-2")
@@ -173,7 +174,8 @@ def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsy
     with ThreadedCluster(tmp_path, tiered_settings(folder) | {"moldau.remote.storage.purge.ms": "600000"}) as cluster:
         moved = next(node for node in cluster.nodes if node != cluster.active_controller())
         make_topic(cluster.bootstrap, "logs", configs=TIERED, replicas=[(moved,)])
-        topic, node = TieredTopic(cluster.bootstrap), cluster.nodes[moved]
+        topic = TieredTopic(cluster.bootstrap)
+        node = cluster.nodes[moved]
         topic.write(range(100))
         topic.wait_remote(100)
         node.stop()
@@ -198,7 +200,8 @@ def test_a_leader_of_an_earlier_release_does_not_make_its_followers_delete_remot
     settings = tiered_settings(folder)
     with Cluster(tmp_path, settings) as cluster:
         make_topic(cluster.bootstrap, "logs", configs=TIERED, replicas=[(1, 2)])
-        topic, moldau = TieredTopic(cluster.bootstrap), Commands(cluster.bootstrap, capsys)
+        topic = TieredTopic(cluster.bootstrap)
+        moldau = Commands(cluster.bootstrap, capsys)
         topic.write(range(200))
         for node in (1, 2):
             wait_until(lambda node=node: int(segments(cluster.nodes[node], "logs")[0].stem) == 200, "it is only remote")
@@ -242,7 +245,8 @@ def test_a_transaction_that_was_open_at_the_backup_is_aborted_although_the_bucke
 def test_a_partition_that_was_empty_and_not_tiered_at_the_backup_stays_empty(tmp_path, broker, capsys):
     make_topic(broker.bootstrap, "other", configs=TIERED)
     make_topic(broker.bootstrap, "logs", configs={"internal.segment.bytes": "8192"})
-    topic, moldau = TieredTopic(broker.bootstrap), Commands(broker.bootstrap, capsys)
+    topic = TieredTopic(broker.bootstrap)
+    moldau = Commands(broker.bootstrap, capsys)
     enable = "topic alter logs -X remote.storage.enable=true -X local.retention.bytes=0"
     back_up(broker, tmp_path / "backup")
     moldau(enable)
@@ -284,7 +288,8 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
 
 
 def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_path, folder, capsys):
-    settings, names = tiered_settings(folder), ("deleted", "trimmed", "expired")
+    settings = tiered_settings(folder)
+    names = ("deleted", "trimmed", "expired")
     with ThreadedBroker(tmp_path / "node", settings) as original:
         for name in names:
             make_topic(original.bootstrap, name, configs=TIERED)
@@ -296,7 +301,8 @@ def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_p
     wait_until(lambda: time.time() >= claimed_s + 1, "the claim is from an earlier second")
     before = set(objects(folder, "*.log"))
     with ThreadedBroker(tmp_path / "copy", settings) as copy:
-        moldau, expired = Commands(copy.bootstrap, capsys), TieredTopic(copy.bootstrap, "expired")
+        moldau = Commands(copy.bootstrap, capsys)
+        expired = TieredTopic(copy.bootstrap, "expired")
         moldau("topic alter expired -X retention.bytes=1")
         moldau("topic trim trimmed --before 100 --yes")
         moldau("topic delete deleted --yes --purge")

@@ -141,7 +141,8 @@ def test_unreadable_records_are_reported(broker, topic, folder, moldau, metric, 
 def test_a_tenant_sees_sizes_but_not_the_reason_of_a_problem(tmp_path, folder, capsys):
     with TenantBroker(tmp_path / "node", tiered_settings(folder)) as broker:
         make_topic(broker.bootstrap, "logs", configs=TIERED)
-        topic, connection = TieredTopic(broker.bootstrap), Connection.build(broker.bootstrap, "")
+        topic = TieredTopic(broker.bootstrap)
+        connection = Connection.build(broker.bootstrap, "")
         topic.write(range(100))
         topic.wait_remote(100)
         assert Commands(broker.bootstrap, capsys).json("topic describe logs")["partitions"][0]["remote_bytes"] > 12_000

@@ -44,7 +44,8 @@ class Archive:
     """A broker whose topic `logs` has only remote records, none of them in its cache."""
 
     def __init__(self, broker, folder, capsys):
-        self.broker, self._folder = broker, folder
+        self.broker = broker
+        self._folder = folder
         self.moldau = Commands(broker.bootstrap, capsys)
         self.connection = Connection.build(broker.bootstrap, "")
         make_topic(broker.bootstrap, "logs", configs=TIERED)
@@ -154,7 +155,8 @@ def test_a_reader_reports_an_outage_and_continues_after_it(archive, caplog):
 
 
 def test_a_count_is_an_upper_bound_during_an_outage(archive):
-    counter, topics = RecordCounter(), Admin(archive.connection).topics(["logs"])
+    counter = RecordCounter()
+    topics = Admin(archive.connection).topics(["logs"])
     with BrokerPool(archive.connection) as brokers:
 
         def counted():

@@ -110,7 +110,8 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
     copy = shutil.copytree(folder, tmp_path / "copy")
     verify = f"remote verify {bucket} -X moldau.remote.storage.url=file://{copy}"
     (path,) = copy.glob("topics/logs/*/0/manifest.json")
-    stored, manifest = path.parent.parent, decode(path.read_bytes(), Manifest, "")
+    stored = path.parent.parent
+    manifest = decode(path.read_bytes(), Manifest, "")
     *earlier, last = manifest.segments
     with ThreadedBroker(tmp_path / "node", tiered_settings(folder) | KEYS) as broker:
         moldau = Commands(broker.bootstrap, capsys)
@@ -129,7 +130,8 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
 def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):
     before = contents(folder)
     with ThreadedCluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
-        moldau, topic = Commands(cluster.bootstrap, capsys), TieredTopic(cluster.bootstrap)
+        moldau = Commands(cluster.bootstrap, capsys)
+        topic = TieredTopic(cluster.bootstrap)
         rows = moldau.json(f"remote restore logs -r 3 {bucket}")
         assert [(row["start"], row["end"]) for row in rows] == [(50, 300), (0, 0)]
         assert (moldau.err.count("warning"), "has a new id, so SQL" in moldau.err) == (1, True)
@@ -188,7 +190,8 @@ def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at
 @pytest.mark.parametrize("has_bucket", [False, True])
 def test_a_restore_fails_if_the_brokers_lack_the_bucket_or_its_keys(tmp_path, folder, bucket, capsys, has_bucket):
     with ThreadedBroker(tmp_path / "new", tiered_settings(folder if has_bucket else tmp_path / "other")) as broker:
-        moldau, line = Commands(broker.bootstrap, capsys), f"remote restore logs --wait 3 --timeout 2 {bucket}"
+        moldau = Commands(broker.bootstrap, capsys)
+        line = f"remote restore logs --wait 3 --timeout 2 {bucket}"
         if has_bucket:
             assert "has no key first" in moldau(line, Exit.CHECK_FAILED)
         else:
@@ -256,7 +259,8 @@ def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path,
     settings = tiered_settings(tmp_path / "archive") | KEYS
     bucket = " ".join(f"-X {name}={value}" for name, value in settings.items())
     with ThreadedBroker(tmp_path / "node", settings) as broker:
-        moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap)
+        moldau = Commands(broker.bootstrap, capsys)
+        topic = TieredTopic(broker.bootstrap)
         make_topic(broker.bootstrap, "logs", configs=TIERED)
         topic.write(range(100))
         topic.wait_remote(100)

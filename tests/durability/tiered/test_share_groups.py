@@ -37,7 +37,8 @@ METRICS = "moldau.metrics.listener"
 
 class TieredQueue:
     def __init__(self, broker, wire):
-        self.broker, self.wire = broker, wire
+        self.broker = broker
+        self.wire = wire
         self.topic = new_topic(wire, name="logs", **TIERED)
         self.log = TieredTopic(broker.bootstrap)
 

@@ -44,9 +44,11 @@ def rig_of(broker, directory):
 
 def test_a_sink_says_that_it_waits_for_remote_storage(broker, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(remote_wait, "SILENCE_S", 0.2)
-    checks, check = [], remote_wait.RemoteWait._remote
+    checks = []
+    check = remote_wait.RemoteWait._remote
     monkeypatch.setattr(remote_wait.RemoteWait, "_remote", lambda *given: checks.append(check(*given)) or checks[-1])
-    rig, folder = rig_of(broker, tmp_path), tmp_path / "archive"
+    rig = rig_of(broker, tmp_path)
+    folder = tmp_path / "archive"
     away = folder.rename(tmp_path / "away")
     folder.write_text("not a folder")
     with rig.worker() as worker:

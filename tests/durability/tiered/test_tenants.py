@@ -27,7 +27,9 @@ class Tenants:
     """The tenant red has the topic `logs`, whose 200 records are only remote."""
 
     def __init__(self, site, directory, capsys, replicas=1):
-        self.site, self._directory, self._capsys = site, directory, capsys
+        self.site = site
+        self._directory = directory
+        self._capsys = capsys
         self.moldau(f"topic create logs --partitions 1 --replication-factor {replicas} {CONFIGS}", "red/admin")
         self.log = TieredTopic(site.server.bootstrap, "red.logs")
         self.log.write(range(200))

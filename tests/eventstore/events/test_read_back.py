@@ -34,7 +34,8 @@ def random_node(rng: random.Random, depth: int) -> Node:
 
 
 def test_a_plain_struct_has_no_loss_and_no_personal_values() -> None:
-    rng, outcomes = random.Random(1), set()
+    rng = random.Random(1)
+    outcomes = set()
     for _ in range(300):
         given = random_node(rng, 3)
         for read in given, msgspec.json.decode(msgspec.json.encode(given), type=Node):

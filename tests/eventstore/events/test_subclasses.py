@@ -142,7 +142,8 @@ class Celebrity(Person):
 
 class Member(Party):
     def __init__(self, name: str) -> None:
-        self.name, self.level = name, 1
+        self.name = name
+        self.level = 1
 
 
 class Guest(User, extra="allow"):

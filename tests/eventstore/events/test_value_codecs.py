@@ -56,7 +56,8 @@ def holding(request: pytest.FixtureRequest) -> Any:
 
 
 def test_values_have_one_stored_form_in_events_and_states(holding: Any) -> None:
-    kind, shared = holding(dict[Sku, list[Money | None]]), Money("1.50")
+    kind = holding(dict[Sku, list[Money | None]])
+    shared = Money("1.50")
     event = kind(value={Sku("a"): [shared, shared, None]})
     encoded, decoded = EventCodec({"e": kind}, {}).round_trip(event)
     assert encoded.data == b'{"type":"e","value":{"a":["1.50","1.50",null]}}'

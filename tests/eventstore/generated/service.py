@@ -71,7 +71,8 @@ class Release:
             bootstrap_servers=bootstrap,
             partitions=partitions,
         )
-        self.view, self.mailer = Projection("lines", [LINES]), Subscription("mailer")
+        self.view = Projection("lines", [LINES])
+        self.mailer = Subscription("mailer")
         self.auditor = ProcessManager("auditor", Total)
 
         @self.view.on(*self.kinds)

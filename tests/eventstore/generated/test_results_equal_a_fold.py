@@ -41,9 +41,13 @@ SETTINGS = {
 
 class Run:
     def __init__(self, broker, directory, chance):
-        self.broker, self.chance, self.path = broker, chance, directory / "view.db"
+        self.broker = broker
+        self.chance = chance
+        self.path = directory / "view.db"
         self.streams = {}  # name: [(type, token, worth)], or None once it is deleted
-        self.delivered, self.tokens, self.counts = set(), itertools.count(), Counter()
+        self.delivered = set()
+        self.tokens = itertools.count()
+        self.counts = Counter()
         self.causes = set()  # of a stop of the view, since its last rebuild
         partitions = chance.choice([1, 3])
         self.old, self.new = (Release(number, broker.bootstrap, partitions, self.delivered) for number in (1, 2))

@@ -82,7 +82,8 @@ async def require_lost(store, position):
 
 
 async def play(log, rng, steps):
-    written, followers = [], []
+    written = []
+    followers = []
     async with asyncio.timeout(60), Store("t", [Deposited], log=log) as store, AsyncExitStack() as stack:
 
         async def join(streams, received=(), position=None):

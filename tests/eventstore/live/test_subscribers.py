@@ -94,8 +94,10 @@ def test_subscribers_at_different_old_positions_share_fetches():
 
 def test_a_stalled_subscriber_keeps_a_bounded_buffer_and_misses_nothing():
     async def case(store, _):
-        feed, stalled = LiveFeed(store.parts), new_subscriber(None, 2000, retry=True)
-        slow, fast = feed.follow(stalled, None, 1), feed.follow(new_subscriber(None, 2000, retry=True), None)
+        feed = LiveFeed(store.parts)
+        stalled = new_subscriber(None, 2000, retry=True)
+        slow = feed.follow(stalled, None, 1)
+        fast = feed.follow(new_subscriber(None, 2000, retry=True), None)
         await store.append("a", [Deposited(0)])
         await next_of([slow, fast])
         for amount in range(1, 50):

@@ -71,7 +71,8 @@ class Client:
 async def client(connection: Connection, name: str = "", read_timeout_s: float = 60) -> AsyncIterator[Client]:
     name = name or uuid.uuid4().hex
     connection = dataclasses.replace(connection, timeout_s=60)
-    log, topic = TopicLog(connection, name), CountingTopic(connection, name)
+    log = TopicLog(connection, name)
+    topic = CountingTopic(connection, name)
     streams = BrokerStreams(log, topic, dataclasses.replace(connection, timeout_s=read_timeout_s), LossWatch(topic), "")
     try:
         await log.open()
@@ -86,12 +87,14 @@ async def client(connection: Connection, name: str = "", read_timeout_s: float =
 @pytest.mark.slow
 def test_queries_match_a_model_before_and_after_a_restart(tmp_path: Path) -> None:
     """With shared batches, many segments, small responses and deleted records."""
-    random, names = Random(27), ["a", "b", "c", "ü"]
+    random = Random(27)
+    names = ["a", "b", "c", "ü"]
     offsets: dict[str, list[int]] = {name: [] for name in [*names, "none"]}
     ids: dict[tuple[str, str], IdMatch] = {}
 
     async def fill(it: Client) -> None:
-        batches, offset = [], 0
+        batches = []
+        offset = 0
         for number in range(150):
             writes = []
             for name in random.sample(names, random.randint(1, 3)):
@@ -256,7 +259,8 @@ def test_reads_have_everything_acknowledged_when_the_leader_freezes(tmp_path: Pa
 
 def test_another_streams_batch_does_not_bring_back_events_from_before_a_restart() -> None:
     old, new = [("t", b"old", b"")], [("t", b"new", b"")]
-    first, second = encode_events([("a", 0, old), ("b", 0, old)], "", 0), encode_events([("a", 0, new)], "", 0)
+    first = encode_events([("a", 0, old), ("b", 0, old)], "", 0)
+    second = encode_events([("a", 0, new)], "", 0)
     batches = [RecordBatch(first), RecordBatch((2).to_bytes(8, "big") + second[8:])]
     fetched = FetchedStreams([StreamResult(0, 1)] * 2, batches, 3, 0)
     queries = [StreamQuery("a"), StreamQuery("b")]

@@ -86,7 +86,8 @@ def test_a_cancelled_call_leaves_nothing_open(store_broker: InProcessBroker, mon
 def test_the_receipt_decides_a_commit_with_an_unknown_outcome(
     store_broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch, is_stored: bool
 ) -> None:
-    commit, receipt = TransactionalProducer.commit, receipt_write(receipt_name(0, "id"), {})
+    commit = TransactionalProducer.commit
+    receipt = receipt_write(receipt_name(0, "id"), {})
     writes = [*(StreamWrite(account(number), 0, [EVENT]) for number in range(6)), receipt]
 
     async def case() -> None:
@@ -115,7 +116,8 @@ def test_the_receipt_decides_a_commit_with_an_unknown_outcome(
 
 
 def test_transactional_ids_are_few(store_broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch) -> None:
-    used, commit = set[str](), TransactionalProducer.commit
+    used = set[str]()
+    commit = TransactionalProducer.commit
     monkeypatch.setattr(TransactionalProducer, "commit", lambda self: used.add(self.transactional_id) or commit(self))
 
     async def spread(number: int, tx: Transaction) -> None:

@@ -30,7 +30,8 @@ class SlowLog(MemoryLog):
 
 def test_catch_up_does_not_rely_on_a_fetch_that_began_earlier() -> None:
     async def case() -> None:
-        log, index = SlowLog(), StreamIndex("", "x")
+        log = SlowLog()
+        index = StreamIndex("", "x")
         follower = IndexUpdater(log, index)
         first = asyncio.create_task(follower.catch_up(0))
         await asyncio.sleep(0)
@@ -56,7 +57,8 @@ def test_a_failed_or_cancelled_catch_up_does_not_complete_its_waiters(cancelled:
             return page
 
     async def case() -> None:
-        log, index = FailingLog(), StreamIndex("", "x")
+        log = FailingLog()
+        index = StreamIndex("", "x")
         follower = IndexUpdater(log, index)
         await log.append("a", [EncodedEvent("t", b"")], 0, "")
         *others, last = [asyncio.create_task(follower.catch_up(0)) for _ in range(3)]
@@ -82,7 +84,8 @@ def test_an_open_transaction_is_waited_for_but_not_for_ever(monkeypatch: pytest.
             return page if self.blocked_fetches < 0 else EventPage([], offset, page.end_offset)
 
     async def case() -> None:
-        log, index = BlockedLog(), StreamIndex("", "x")
+        log = BlockedLog()
+        index = StreamIndex("", "x")
         updater = IndexUpdater(log, index)
         await log.append("a", [EncodedEvent("t", b"")], 0, "")
         await updater.catch_up(0)

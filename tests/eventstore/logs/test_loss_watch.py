@@ -13,7 +13,8 @@ from moldau.eventstore.logs.loss_watch import LossWatch
 def losses_after(error: ErrorCode, log_start: int) -> int:
     """Return the losses of a client that has read offset 7, whose fetch now fails with `error`."""
     topic = AsyncMock(interruptions=1)
-    topic.fetch.side_effect, topic.start.return_value = KafkaError(error), log_start
+    topic.fetch.side_effect = KafkaError(error)
+    topic.start.return_value = log_start
     watch = LossWatch(topic)
     watch.read(0, [SimpleNamespace(base_offset=7, base_timestamp=1000)])
     asyncio.run(watch.verify([0]))

@@ -14,7 +14,8 @@ from tests.support.apps.event_store_connections import Logs, Run
 @pytest.mark.parametrize("backend", ["memory", "native"])
 def test_the_latest_streams_are_found_within_the_bounds(run: Run) -> None:
     async def case(logs: Logs) -> None:
-        log, random = logs(), Random(1)
+        log = logs()
+        random = Random(1)
         await log.open()
         assert await recent_streams(log) == ([], False, False)
         versions: dict[str, int] = {}  # latest last

@@ -53,7 +53,8 @@ def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcessBroker) 
     async def case() -> None:
         log = TopicLog(connection_to(broker.port), "lost", 1)
         await log.open()
-        appends, lost = log._topic.append, [True, False, True]
+        appends = log._topic.append
+        lost = [True, False, True]
 
         async def append(partition: int, batch: bytes) -> int:
             offset = await appends(partition, batch)
@@ -141,7 +142,8 @@ def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcessBroker) -> No
 def test_a_retention_is_warned_of(
     broker: InProcessBroker, caplog: pytest.LogCaptureFixture, retention: str, warnings: int
 ) -> None:
-    address, topic = f"127.0.0.1:{broker.port}", f"kept{retention}"
+    address = f"127.0.0.1:{broker.port}"
+    topic = f"kept{retention}"
     make_topic(address, topic, 1, {"moldau.append.condition": "key-version", "retention.ms": retention})
 
     async def case() -> None:

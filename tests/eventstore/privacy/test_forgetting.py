@@ -49,7 +49,8 @@ class Clock:
 @contextlib.asynccontextmanager
 async def opened(log: EventLog, keys: Path | str, clock: Clock | None = None, **limits: Any) -> AsyncIterator[Store]:
     """A store whose cache of keys ages only with `clock`."""
-    url, own = keys if isinstance(keys, str) else f"sqlite:///{keys}", clock or Clock()
+    url = keys if isinstance(keys, str) else f"sqlite:///{keys}"
+    own = clock or Clock()
     store = Store("accounts", [Opened], keys=url, log=log)
     store.parts.privacy = FieldEncryption(
         store.parts.codec, keyring.Keyring(url, "accounts", now=lambda: own.now, **limits)
@@ -154,7 +155,8 @@ def test_repeating_completes_an_interrupted_forget(keys: Path, step: tuple[type,
 
 def test_a_wrong_database_raises_and_gets_no_key(keys: Path) -> None:
     async def main() -> None:
-        log, wrong = MemoryLog(), keys.with_name("wrong.db")
+        log = MemoryLog()
+        wrong = keys.with_name("wrong.db")
         async with opened(log, keys) as store:
             await store.handle(owners, "a", "Ann")
             await store.forget("never-written")
@@ -173,7 +175,9 @@ def test_a_wrong_database_raises_and_gets_no_key(keys: Path) -> None:
 @pytest.mark.slow
 def test_a_restored_backup_forgets_again_and_replaces_no_key(keys: Path, tmp_path: Path) -> None:
     async def main() -> None:
-        log, backup, clock = MemoryLog(), tmp_path / "backup", Clock()
+        log = MemoryLog()
+        backup = tmp_path / "backup"
+        clock = Clock()
         async with opened(log, keys, clock) as running:
             await running.handle(owners, "a", "Ann")
             secret = secrets_in(keys)["a"]
@@ -232,7 +236,8 @@ def test_sealed_data_needs_all_its_subjects(keys: Path) -> None:
         async with opened(MemoryLog(), keys, cache_size=1) as store:  # fewer than one call needs
             privacy = store.parts.privacy
             assert privacy is not None
-            both, none = await privacy.seal({"a", "b"}, b"PLANTED") or b"", await privacy.seal((), b"open") or b""
+            both = await privacy.seal({"a", "b"}, b"PLANTED") or b""
+            none = await privacy.seal((), b"open") or b""
             assert b"PLANTED" not in both
             assert await privacy.unseal(both) == (b"PLANTED", frozenset("ab"))
             await store.forget("b")
@@ -259,7 +264,8 @@ def test_topics_share_a_database_but_no_subjects(keys: Path) -> None:
 
 def test_the_database_of_another_cluster_loses_no_key(keys: Path) -> None:
     async def main() -> None:
-        production, staging = MemoryLog(), MemoryLog()
+        production = MemoryLog()
+        staging = MemoryLog()
         async with opened(production, keys) as store:
             await store.handle(owners, "a", "Ann")
         async with opened(staging, keys.with_name("staging.db")) as store:
@@ -289,7 +295,9 @@ def test_databases_that_cannot_work_are_rejected(run: Run, tmp_path: Path) -> No
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_forgetting_works_on_postgresql_also_after_a_fork(postgresql: PostgreSQL) -> None:
-    url, log, clock = postgresql.emptied(), MemoryLog(), Clock()
+    url = postgresql.emptied()
+    log = MemoryLog()
+    clock = Clock()
 
     async def main() -> None:
         async with contextlib.AsyncExitStack() as stack:

@@ -40,8 +40,12 @@ def test_an_iterator_passes_a_forgotten_event_that_comes_alone(tmp_path: Path) -
 
 
 def test_forgotten_is_handled_after_the_handlers_that_have_the_values(tmp_path: Path) -> None:
-    copies, started, proceed, passed = dict[str, str](), asyncio.Event(), asyncio.Event(), asyncio.Event()
-    handled, crm = list[str](), Subscription("crm")
+    copies = dict[str, str]()
+    started = asyncio.Event()
+    proceed = asyncio.Event()
+    passed = asyncio.Event()
+    handled = list[str]()
+    crm = Subscription("crm")
 
     @crm.on(Opened)
     async def copy(recorded: Recorded) -> None:
@@ -81,7 +85,9 @@ def test_forgotten_is_handled_after_the_handlers_that_have_the_values(tmp_path: 
 
 
 def test_a_process_forgets_a_value_that_became_personal_later(tmp_path: Path) -> None:
-    log, url, greeted = MemoryLog(), f"sqlite:///{tmp_path}/keys.db", list[str]()
+    log = MemoryLog()
+    url = f"sqlite:///{tmp_path}/keys.db"
+    greeted = list[str]()
 
     def greetings(opened: type) -> ProcessManager[Any]:
         manager: ProcessManager[Any] = ProcessManager("greetings", retries=0)

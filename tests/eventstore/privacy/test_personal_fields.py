@@ -238,7 +238,8 @@ def test_classes_may_change_after_events_were_written(tmp_path: Any) -> None:
         initial: Annotated[str, Personal(mask="-")]
         town: Name
 
-    log, keys = MemoryLog(), f"sqlite:///{tmp_path}/keys.db"
+    log = MemoryLog()
+    keys = f"sqlite:///{tmp_path}/keys.db"
     upcast = {"first": lambda fields: Split(fields["name"][0], fields["city"])}
 
     async def main() -> None:
@@ -302,7 +303,8 @@ def test_the_stored_formats_stay_readable() -> None:
         b'{"moldau.personal":[{"subject":"s","key":"k1","masks":[[["name"],"?"]],'
         b'"values":"1hzh4n0uH8Fwbsec4s5QTZh0W+KbnpJ8j4WF5FJPsGPvblzldIIbgMwIQ84="}],"type":"Human","name":"(encrypted)"}'
     )
-    stored, entries = StoredEvent("s", 1, 0, 0, 0, "Human", "", data), envelope.entries_of(data)
+    stored = StoredEvent("s", 1, 0, 0, 0, "Human", "", data)
+    entries = envelope.entries_of(data)
     assert envelope.decrypt_event(stored, entries, keys) == b'{"type":"Human","name":"Ann"}'
     assert envelope.decrypt_event(stored, entries, {"s": None}) == b'{"type":"Human","name":"?"}'
     sealed = b'{"s":"k1"}\n' + bytes.fromhex("939269e0b9b571faf865ebcefc7f6a7c481901aed262c2c49e2d3163da67b0d037")

@@ -54,7 +54,8 @@ def test_a_lost_announcement_is_made_again(tmp_path):
 
 
 def test_a_rejection_survives_a_mask_in_the_name_of_its_stream():
-    manager, refusing = ProcessManager("greeter"), Decider(int, lambda *_: 1 / 0, lambda state, _: state)
+    manager = ProcessManager("greeter")
+    refusing = Decider(int, lambda *_: 1 / 0, lambda state, _: state)
     manager.on(Joined)(lambda process, recorded: process.send(refusing, recorded.event.name[0], "greet"))
     manager.on_rejected(str)(lambda process, _: process.state.update(failed=True))
     with SyncStore("t", [Joined], keys="sqlite://", log=MemoryLog()) as store:
@@ -65,7 +66,8 @@ def test_a_rejection_survives_a_mask_in_the_name_of_its_stream():
 
 
 def test_a_shrunk_process_outlasts_a_personal_type_and_a_dropped_field():
-    left, log = msgspec.defstruct("Left", [], tag="left"), MemoryLog()
+    left = msgspec.defstruct("Left", [], tag="left")
+    log = MemoryLog()
     log.sibling("processes").removes_deleted = True
     old = ProcessManager(
         "greeter", msgspec.defstruct("State", [("kept", int, 7), ("dropped", int, 0)]), keep_finished=0

@@ -24,7 +24,9 @@ class Registered(msgspec.Struct, frozen=True, tag="registered"):
 
 
 def test_a_view_learns_of_forgetting_or_is_warned(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    url, view, seen = f"sqlite:///{tmp_path}/view.db", Projection("names", []), list[object]()
+    url = f"sqlite:///{tmp_path}/view.db"
+    view = Projection("names", [])
+    seen = list[object]()
     view.on(Registered)(lambda _, recorded: seen.append(recorded.event))
 
     async def case() -> None:
@@ -42,7 +44,9 @@ def test_a_view_learns_of_forgetting_or_is_warned(tmp_path: Path, caplog: pytest
 
 
 def test_a_view_waits_for_the_key_database(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    keys, view, seen = tmp_path / "keys.db", Projection("names", []), list[object]()
+    keys = tmp_path / "keys.db"
+    view = Projection("names", [])
+    seen = list[object]()
     view.on(Registered, Forgotten)(lambda _, recorded: seen.append(recorded.event))
 
     async def case() -> None:
@@ -79,7 +83,8 @@ def test_the_key_timeout_is_an_argument(tmp_path: Path) -> None:
 def test_the_command_hides_a_handlers_message(
     store_broker: InProcessBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    server, view = f"127.0.0.1:{store_broker.port}", Projection("names", [])
+    server = f"127.0.0.1:{store_broker.port}"
+    view = Projection("names", [])
     view.on(Registered)(lambda _, recorded: int(recorded.event.name))
     store = Store("hidden-errors", [Registered], keys=f"sqlite:///{tmp_path}/keys.db", bootstrap_servers=server)
     module = ModuleType("hidden_errors")

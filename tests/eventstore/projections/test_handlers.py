@@ -70,7 +70,8 @@ def test_cancelling_a_handler_rolls_back(
     url = empty_database()
 
     async def case(store: Store) -> None:
-        view, inside = Projection("balances", [balances]), asyncio.Event()
+        view = Projection("balances", [balances])
+        inside = asyncio.Event()
 
         @view.on(Opened)
         async def hangs(database: AsyncViewConnection, recorded: Recorded) -> None:
@@ -92,7 +93,8 @@ def test_cancelling_a_handler_rolls_back(
 
 
 def test_an_async_engine_gives_real_transactions_and_connections(empty_database: Callable[[], str]) -> None:
-    url, view = empty_database(), Projection("balances", [balances])
+    url = empty_database()
+    view = Projection("balances", [balances])
 
     @view.on(Opened)
     async def fails(database: AsyncConnection, recorded: Recorded) -> None:
@@ -127,7 +129,8 @@ def test_a_statement_that_is_not_awaited_is_an_error(tmp_path: Path) -> None:
 
 
 def test_batches_keep_the_order_of_events(tmp_path: Path) -> None:
-    view, calls = Projection("view", []), list[object]()
+    view = Projection("view", [])
+    calls = list[object]()
     view.on(Opened)(lambda _, recorded: calls.append(recorded.stream))
 
     @view.on_batch(Deposited)

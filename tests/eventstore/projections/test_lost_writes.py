@@ -35,7 +35,8 @@ async def commit(store: Store, id: str) -> Position:
 @in_loop
 async def test_a_write_whose_offset_was_used_again_is_not_confirmed(database: Engine, write) -> None:
     async with shop(log := MemoryLog()) as store:
-        lost, repeated = await write(store, "lost"), await write(store, "lost")
+        lost = await write(store, "lost")
+        repeated = await write(store, "lost")
         lose_everything(log)
         kept = [await commit(store, "first"), await append(store, "second"), await commit(store, "first")]
         await projected(journal(Paid), store, database)
@@ -76,7 +77,8 @@ def test_writes_that_end_in_a_receipt_are_confirmed(run: Run, database: Engine) 
 
 
 def test_only_the_latest_offsets_that_were_read_are_compared() -> None:
-    source, end = Source("t", "0"), 10**12
+    source = Source("t", "0")
+    end = 10**12
     for offsets in [0, 1], [end - 5, end - 3], [end - 1, end]:
         records = [StoredEvent("a", 1, 0, offset, 0, "paid", "kept", b"") for offset in offsets]
         source.note_writes(records, Position((end,)))

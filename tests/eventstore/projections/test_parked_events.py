@@ -33,7 +33,8 @@ from tests.support.brokers.in_process import InProcessBroker
 
 @in_loop
 async def test_a_stream_waits_until_its_event_is_replayed_or_discarded(database: Engine) -> None:
-    failing, status = {2, 4}, ProjectionStatus("journal", "shop", [])
+    failing = {2, 4}
+    status = ProjectionStatus("journal", "shop", [])
     view = journal(Paid, failing=failing, max_parked=10, max_pipelined=0, max_pipelined_bytes=1)  # as in 0.4
     assert (await view.parked(database), await view.replay(database)) == ([], 0)
     async with shop(MemoryLog()) as store:
@@ -96,7 +97,9 @@ async def test_deletions_rebuilds_and_new_versions_remove_parked_events(database
 def test_the_commands_read_two_stores_and_deal_with_parked_events(
     store_broker: InProcessBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server, url, failing = f"127.0.0.1:{store_broker.port}", f"sqlite:///{tmp_path}/view.db", {1, 2}
+    server = f"127.0.0.1:{store_broker.port}"
+    url = f"sqlite:///{tmp_path}/view.db"
+    failing = {1, 2}
     module = ModuleType("parks")
     monkeypatch.setitem(sys.modules, "parks", module)
     vars(module)["view"] = journal(Paid, failing=failing, max_parked=5)
@@ -125,7 +128,8 @@ def test_the_commands_read_two_stores_and_deal_with_parked_events(
 @in_loop
 async def test_a_lost_connection_is_retried_and_parks_nothing(postgresql) -> None:
     engine = create_engine(postgresql.emptied().replace("postgresql:", "postgresql+psycopg:"))
-    view, attempts = journal(Paid, max_parked=5), []
+    view = journal(Paid, max_parked=5)
+    attempts = []
 
     @view.on(Noted)
     def disconnect_once(database, recorded):

@@ -142,7 +142,8 @@ def test_an_event_has_one_handler() -> None:
 def test_a_database_that_goes_away_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.001)
-    advance, away = ViewDatabase.advance, [1, 1, 1]
+    advance = ViewDatabase.advance
+    away = [1, 1, 1]
 
     def sometimes(view: ViewDatabase, *arguments: Any) -> None:
         if away:
@@ -166,7 +167,8 @@ def test_a_cluster_that_is_away_with_the_database_is_waited_for(
     """One machine may run both, and start anew."""
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.001)
-    advance, end = ViewDatabase.advance, EventFeed.end
+    advance = ViewDatabase.advance
+    end = EventFeed.end
     away: list[Exception] = []
 
     def breaks(view: ViewDatabase, *arguments: Any) -> None:

@@ -21,7 +21,8 @@ from tests.eventstore.projections.journal import (
 
 @in_loop
 async def test_a_store_is_added_to_a_view(database: Engine) -> None:
-    view, status = journal(Numbered), ProjectionStatus("journal", "post", [], ["shop"])
+    view = journal(Numbered)
+    status = ProjectionStatus("journal", "post", [], ["shop"])
     async with shop(MemoryLog(2)) as first, Store("post", [Sent], log=MemoryLog(3)) as second:
         await first.append("a", [Paid(1)])
         await second.append("a", [Sent(2)])

@@ -14,7 +14,9 @@ from tests.support.apps.accounts import EVENTS, Deposited, Opened
 
 
 def test_a_wait_does_not_confirm_a_write_that_an_older_release_has_skipped(tmp_path):
-    url, old, new = f"sqlite:///{tmp_path}/view.db", Projection("view", []), Projection("view", [])
+    url = f"sqlite:///{tmp_path}/view.db"
+    old = Projection("view", [])
+    new = Projection("view", [])
     old.on(Opened)(lambda *_: None)
     new.on(Opened, Deposited)(lambda *_: None)
     with SyncStore("t", EVENTS, log=MemoryLog()) as store:
@@ -34,7 +36,8 @@ def test_a_wait_does_not_confirm_a_write_that_an_older_release_has_skipped(tmp_p
 def test_an_event_that_violates_a_deferred_constraint_is_parked(tmp_path):
     parent = sa.Column("parent", sa.ForeignKey("nodes.id", deferrable=True, initially="DEFERRED"))
     nodes = sa.Table("nodes", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True), parent)
-    engine, view = sa.create_engine(f"sqlite:///{tmp_path}/view.db"), Projection("view", [nodes], max_parked=5)
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/view.db")
+    view = Projection("view", [nodes], max_parked=5)
     sa.event.listen(engine, "connect", lambda connection, _: connection.execute("PRAGMA foreign_keys=ON"))
     view.on(Deposited)(lambda database, recorded: database.execute(nodes.insert().values(parent=recorded.event.amount)))
     with SyncStore("t", EVENTS, log=MemoryLog()) as store:
@@ -53,7 +56,9 @@ def test_a_repeated_transaction_gets_unchanged_events(tmp_path):
     class Listed(msgspec.Struct, tag="listed"):
         items: list[int]
 
-    url, view, seen = f"sqlite:///{tmp_path}/view.db", Projection("view", [], max_parked=5), {}
+    url = f"sqlite:///{tmp_path}/view.db"
+    view = Projection("view", [], max_parked=5)
+    seen = {}
     view.on(Listed)(lambda _, recorded: seen.update({recorded.stream: recorded.event.items.pop()}))
     with SyncStore("t", [Listed], log=MemoryLog()) as store:
         store.append("a", [Listed([1, 2])])
@@ -68,7 +73,8 @@ def test_a_repeated_transaction_gets_unchanged_events(tmp_path):
 def test_handlers_that_miss_their_events_are_reported(tmp_path, caplog):
     class ByCard(Deposited, tag="by-card"): ...
 
-    view, mail = Projection("view", []), Subscription("mail")
+    view = Projection("view", [])
+    mail = Subscription("mail")
     view.on(Opened, Deposited)(lambda *_: None)
     mail.on(Deposited)(lambda _: None)
     with SyncStore("t", [Deposited, ByCard], log=MemoryLog()) as store:

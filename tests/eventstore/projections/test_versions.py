@@ -182,7 +182,8 @@ def test_readers_never_go_back_while_events_keep_coming(engine: Engine) -> None:
 
 @pytest.mark.slow
 def test_the_switch_applies_what_the_live_version_is_ahead_by(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    switch, totals = ViewDatabase.switch, []
+    switch = ViewDatabase.switch
+    totals = []
 
     async def case(store: Store) -> None:
         loop = asyncio.get_running_loop()

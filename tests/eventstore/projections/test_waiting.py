@@ -40,7 +40,8 @@ def test_transactions_are_waited_for_and_leave_no_lag(run: Run, tmp_path: Path) 
             for account in "abcd":
                 await store.append(account, [Opened(account)])
             await store.atomically(deposit, id="first")
-            status, told = ProjectionStatus("balances", "accounts", []), list[Progress]()
+            status = ProjectionStatus("balances", "accounts", [])
+            told = list[Progress]()
             await BALANCES.run(store, url, once=True, status=status, progress=told.append)
             assert rows(url) == dict.fromkeys("abcd", 1)
             assert status.report().events == 8
@@ -91,7 +92,8 @@ def test_the_end_includes_commits_whose_markers_are_late(tmp_path: Path) -> None
             return EventPage([], offset, await super().end(partition))
 
     async def case() -> None:
-        log, url = LateMarkers(), f"sqlite:///{tmp_path}/view.db"
+        log = LateMarkers()
+        url = f"sqlite:///{tmp_path}/view.db"
         async with Store("accounts", EVENTS, log=log) as store:
             await store.append("a", [Opened("Ann")])
             assert len([each async for each in store.read_all()]) == 1

@@ -32,7 +32,9 @@ def evolve(state: list[int], event: Added) -> list[int]:
 
 @pytest.mark.parametrize("name", ["added", "renamed"])
 def test_cached_events_give_the_same_states(name: str) -> None:
-    decider, random, log = Decider(list[int], decide, evolve), Random(1), MemoryLog()
+    decider = Decider(list[int], decide, evolve)
+    random = Random(1)
+    log = MemoryLog()
     model: dict[str, list[int]] = {"a": [], "b": []}
 
     async def run() -> None:

@@ -23,7 +23,8 @@ class Tipped(Paid, tag="paid"):
 
 
 def test_a_snapshot_of_a_release_that_ignores_a_field_is_not_used():
-    log, snapshots = MemoryLog(), Snapshots("total", int, every=1)
+    log = MemoryLog()
+    snapshots = Snapshots("total", int, every=1)
     total = Decider(int, list, lambda total, event: total + sum(msgspec.structs.astuple(event)), snapshots=snapshots)
     with SyncStore("t", [Tipped], log=log) as new:
         new.append("a", [Tipped(10, 5)])
@@ -43,7 +44,8 @@ def test_a_repeated_first_step_has_the_same_generated_defaults(caplog):
         payment: UUID = msgspec.field(default_factory=uuid4)
         counts: dict[str, int] = msgspec.field(default_factory=Counter)
 
-    manager, seen = ProcessManager("payer", State, retries=1, backoff=0), []
+    manager = ProcessManager("payer", State, retries=1, backoff=0)
+    seen = []
 
     @manager.on(Paid)
     def pay(process, _):
@@ -58,7 +60,8 @@ def test_a_repeated_first_step_has_the_same_generated_defaults(caplog):
 
 
 def test_a_repeated_step_keeps_the_order_of_its_commands():
-    orders, failures = [[3, 1, 2], [1, 2, 3]], [2]
+    orders = [[3, 1, 2], [1, 2, 3]]
+    failures = [2]
     manager = ProcessManager("payer", retries=1, backoff=0)
 
     def decide(amount, _):

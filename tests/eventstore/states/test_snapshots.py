@@ -123,9 +123,11 @@ def test_a_snapshot_does_not_hide_that_events_were_deleted() -> None:
 )
 def test_a_snapshot_ends_with_its_events_on_a_broker(run: Run, backend: str) -> None:
     async def case(logs: Logs) -> None:
-        amounts, log = Amounts(timeout=60), logs()
+        amounts = Amounts(timeout=60)
+        log = logs()
         assert isinstance(log, TopicLog)
-        connection, topic = log.connection, log._topic.name
+        connection = log.connection
+        topic = log._topic.name
         await deposit(log, range(10))
         assert [(await amounts.load(logs()))[1] for _ in range(2)] == [10, 0]
 
@@ -149,8 +151,10 @@ def test_a_snapshot_ends_with_its_events_on_a_broker(run: Run, backend: str) -> 
 
 def test_past_states_equal_those_without_snapshots_though_clocks_differ() -> None:
     async def case() -> None:
-        random, ticks = Random(1), itertools.count()
-        log, amounts = MemoryLog(now_ms=lambda: 1000 * (next(ticks) + random.randrange(5))), Amounts(every=5)
+        random = Random(1)
+        ticks = itertools.count()
+        log = MemoryLog(now_ms=lambda: 1000 * (next(ticks) + random.randrange(5)))
+        amounts = Amounts(every=5)
         for amount in range(40):
             await deposit(log, [amount])
             await amounts.load(log)
@@ -174,7 +178,8 @@ def test_a_failing_snapshot_fails_no_command(
 
     async def case() -> None:
         await deposit(log := MemoryLog(), range(10))
-        snapshots, amounts = log.sibling("snapshots"), Amounts(timeout=0.01 if failure == "hang" else 60)
+        snapshots = log.sibling("snapshots")
+        amounts = Amounts(timeout=0.01 if failure == "hang" else 60)
         if failure == "garbage":
             await amounts.load(log)
             await snapshots.append(next(iter(snapshots._streams)), [EncodedEvent("", b"?")], 1, "")

@@ -140,7 +140,8 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
 @pytest.mark.slow
 @pytest.mark.parametrize("shop", ["broker", pytest.param("kafka", marks=pytest.mark.prove)], indirect=True)
 def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: Shop) -> None:
-    count, ports = 24, [free_port(), free_port()]
+    count = 24
+    ports = [free_port(), free_port()]
     command = [*MOLDAU, "eventstore", "subscribe", f"{shop.topic}:manager", f"{shop.topic}:store", "-b", shop.server]
     command += ["-Xsession.timeout.ms=6000", "-Xheartbeat.interval.ms=200"]
     environment = {**clean_environment(), "PYTHONPATH": ROOT}
@@ -251,7 +252,8 @@ def test_up_once_repeats_subscriptions_while_handlers_append_events(
         return {topic: sizes[topic] for topic in topics}
 
     ran: list[str] = []
-    sizes, supervisor = {"shop": 0}, Mock()
+    sizes = {"shop": 0}
+    supervisor = Mock()
     parts = {PartKind.SUBSCRIPTIONS: [part("notes"), part("relay")], PartKind.PROJECTIONS: [part("view")]}
     supervisor.of_kind = lambda kind: parts.get(kind, [])
     supervisor.platform.file.config.once_runs_max = 3

@@ -155,7 +155,8 @@ def test_command_keys_are_those_that_earlier_releases_derive() -> None:
 
 def command_keys(classes: str, names: tuple[tuple[str, str], ...] = ()) -> tuple[list[str], Any]:
     """Each letter is a class. Those after a "+" are sent by a rejection handler."""
-    process, (first, _, later) = trails().start(), classes.partition("+")
+    process = trails().start()
+    first, _, later = classes.partition("+")
     for name in first:
         process.send(accounts, "a", type(name, (), {})())
     keys = CommandKeys(process, "step", names)
@@ -230,7 +231,8 @@ def test_a_new_state_field_survives_a_step_of_the_previous_release() -> None:
     class New(msgspec.Struct):
         count: int = 0
 
-    old, new = ProcessManager("p", Old), ProcessManager("p", New)
+    old = ProcessManager("p", Old)
+    new = ProcessManager("p", New)
     old.on(Noted)(lambda *_: None)
     new.on(Noted)(lambda process, _: setattr(process.state, "count", process.state.count + 1))
 

@@ -148,7 +148,8 @@ class FailingLog(MemoryLog):
 @pytest.mark.parametrize("seed", [0, *only_in_prove(1, 2, 3)])
 def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) -> None:
     """Money arrives at some moment, so a withdrawal may be rejected on one host and accepted on another."""
-    random, outcomes = Random(seed), set()
+    random = Random(seed)
+    outcomes = set()
 
     async def schedule(_id: str, _added: Mapping[str, Timeout], _removed: Mapping[str, Timeout]) -> None:
         """Timeouts are not fired here."""
@@ -168,7 +169,8 @@ def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) 
                     continue
 
     async def race() -> None:
-        log, steps_log = FailingLog(), FailingLog()
+        log = FailingLog()
+        steps_log = FailingLog()
         async with Store("shop", EVENTS, log=log) as store:
             await store.append("t", [Requested("a", "b", 5)])
             log.fails = steps_log.fails = lambda: random.random() < 0.2
@@ -188,7 +190,8 @@ def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) 
 
 def test_repeated_deliveries_have_no_effect_and_leave_no_reminders() -> None:
     async def main() -> None:
-        log, hours = MemoryLog(), 0
+        log = MemoryLog()
+        hours = 0
         async with Store("shop", EVENTS, log=log) as store:
             await store.handle(accounts, "a", Deposit(100))
             for number in range(40):
@@ -214,7 +217,8 @@ def test_repeated_deliveries_have_no_effect_and_leave_no_reminders() -> None:
 
 
 def test_a_timeout_can_be_moved_cancelled_repeated_parked_and_discarded() -> None:
-    manager, broken = ProcessManager[Any]("p", retries=0), False
+    manager = ProcessManager[Any]("p", retries=0)
+    broken = False
 
     @manager.on(Noted)
     def noted(process: Process[Any], recorded: Recorded) -> None:

@@ -123,7 +123,8 @@ def test_a_discarded_event_is_not_handled_when_it_is_read_again() -> None:
 def test_a_deleted_stream_releases_what_its_parked_event_held(caplog: pytest.LogCaptureFixture) -> None:
     async def case(store: Store) -> None:
         seen: list[str] = []
-        subscription, manager = collector(seen, {"a1"}), trails({"a1"})
+        subscription = collector(seen, {"a1"})
+        manager = trails({"a1"})
         subscription.on(Deleted)(lambda recorded: seen.append(f"-{recorded.stream}"))
         manager.on(Deleted, correlate=lambda _: "a")(lambda process, _: process.state.append("deleted"))
         await note(store, "x", "a1 a2")

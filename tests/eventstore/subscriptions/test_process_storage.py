@@ -53,11 +53,14 @@ class Collected(msgspec.Struct):
 
 @pytest.mark.slow
 def test_steps_grow_in_proportion_to_the_events() -> None:
-    manager, count, sizes = ProcessManager("p", Collected), 30, []
+    manager = ProcessManager("p", Collected)
+    count = 30
+    sizes = []
 
     @manager.on(Noted)
     def noted(process: Process[Collected], recorded: Recorded) -> None:
-        state, text = process.state, recorded.event.text
+        state = process.state
+        text = recorded.event.text
         state.by_name[text] = state.count = state.count + 1
         state.items.append(text)
         state.newest_first.insert(0, text)
@@ -66,7 +69,8 @@ def test_steps_grow_in_proportion_to_the_events() -> None:
         process.send(accounts, text, Deposit(1))
 
     async def case(store: Store) -> None:
-        steps, texts = store.parts.log.sibling("processes"), [digest(number) for number in range(4 * count)]
+        steps = store.parts.log.sibling("processes")
+        texts = [digest(number) for number in range(4 * count)]
         assert isinstance(steps, MemoryLog)
         for batch in texts[:count], texts[count:]:
             await note(store, "x", " ".join(batch))
@@ -85,7 +89,9 @@ class Joined(msgspec.Struct, frozen=True, tag="joined"):
 
 
 def test_patches_of_personal_values_are_sealed(tmp_path: Path) -> None:
-    manager, log, long = ProcessManager("trails", list[str]), MemoryLog(), "x" * 5000
+    manager = ProcessManager("trails", list[str])
+    log = MemoryLog()
+    long = "x" * 5000
     manager.on(Joined, correlate=lambda _: "club")(lambda process, seen: process.state.append(seen.event.email))
 
     async def main() -> None:
@@ -107,7 +113,8 @@ def test_patches_of_personal_values_are_sealed(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_a_finished_process_shrinks_and_stays_finished(store_broker: Any) -> None:
     async def main() -> None:
-        topic, server = f"shop-{uuid.uuid4().hex[:8]}", f"127.0.0.1:{store_broker.port}"
+        topic = f"shop-{uuid.uuid4().hex[:8]}"
+        server = f"127.0.0.1:{store_broker.port}"
         async with Store(topic, EVENTS, bootstrap_servers=server) as store:
             query = StreamQuery(f"trails/{store.parts.log.identity}/process/a", limit=0)
             for texts, hours, version in ("a1 a!", 0, 2), ("b1", 25, DELETED_VERSION), ("a2", 26, DELETED_VERSION):

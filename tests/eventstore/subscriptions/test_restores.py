@@ -92,8 +92,10 @@ def test_transfers_move_their_money_once(parts: tuple[str, ...]) -> None:
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 60))])
 def test_processes_equal_a_fold_after_repeated_restores(seed: int) -> None:
     async def case(store: Store) -> None:
-        random, broken = Random(seed), set[str]()
-        manager, restore = trails(broken), back_up(store, "trails")
+        random = Random(seed)
+        broken = set[str]()
+        manager = trails(broken)
+        restore = back_up(store, "trails")
         for number in range(60):
             await note(store, random.choice("uvwxyz"), text := f"{random.choice('ab')}{number}{'$' * (number % 2)}")
             match random.randrange(12):
@@ -165,7 +167,8 @@ def test_a_new_event_at_a_lost_version_sends_its_own_command(parts: tuple[str, .
 @pytest.mark.external
 def test_a_stream_that_starts_again_on_kafka_is_handled(store_kafka: BrokerProcess) -> None:
     async def main() -> None:
-        topic, server = f"shop-{uuid.uuid4().hex[:8]}", f"127.0.0.1:{store_kafka.port}"
+        topic = f"shop-{uuid.uuid4().hex[:8]}"
+        server = f"127.0.0.1:{store_kafka.port}"
         for texts in "a1 a2", "a3 a4 a5":
             async with Store(topic, EVENTS, bootstrap_servers=server) as store:
                 await store.append("x", [Noted(text) for text in texts.split()], expected=0)

@@ -10,7 +10,9 @@ from tests.support.apps.subscription_trails import collector
 
 
 def test_an_event_is_delivered_again_if_its_store_was_closed_during_the_handler() -> None:
-    log, started, subscription = MemoryLog(), threading.Event(), Subscription("notes", retries=0)
+    log = MemoryLog()
+    started = threading.Event()
+    subscription = Subscription("notes", retries=0)
 
     @subscription.on(Noted)
     def noted(_recorded: Recorded) -> None:

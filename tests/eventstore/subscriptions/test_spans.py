@@ -20,7 +20,8 @@ from tests.support.traces import current_request, in_request
 
 
 def traced(store: Store) -> InMemorySpanExporter:
-    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     store.tracer = Tracer(provider)
     return exporter
@@ -30,7 +31,8 @@ def traced(store: Store) -> InMemorySpanExporter:
 def test_a_handler_is_a_child_of_its_append_and_the_parent_of_its_own(run: Run) -> None:
     async def case(logs: Logs) -> None:
         log = logs()
-        store, it = Store(getattr(getattr(log, "_topic", None), "name", "shop"), EVENTS, log=log), Subscription("n")
+        store = Store(getattr(getattr(log, "_topic", None), "name", "shop"), EVENTS, log=log)
+        it = Subscription("n")
         exporter = traced(store)
 
         @it.on(Noted)
@@ -51,7 +53,8 @@ def test_a_handler_is_a_child_of_its_append_and_the_parent_of_its_own(run: Run) 
 
 @pytest.mark.parametrize("backend", ["memory"])
 def test_with_keys_spans_omit_the_messages_of_errors(run: Run, tmp_path: Path) -> None:
-    it, view = Subscription("n", retries=0), Projection("v", [])
+    it = Subscription("n", retries=0)
+    view = Projection("v", [])
     it.on(Noted)(lambda recorded: int(recorded.event.text))
     view.on(Noted)(lambda _, recorded: int(recorded.event.text))
 

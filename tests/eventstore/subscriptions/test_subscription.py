@@ -75,7 +75,8 @@ def in_memory(case: Any) -> Any:
 
 @pytest.fixture
 def new_store(request: pytest.FixtureRequest) -> Any:
-    topic, kind = f"shop-{uuid.uuid4().hex[:8]}", getattr(request, "param", "broker")
+    topic = f"shop-{uuid.uuid4().hex[:8]}"
+    kind = getattr(request, "param", "broker")
     if kind == "memory":
         return lambda partitions: Store(topic, EVENTS, log=MemoryLog(partitions))
     server = f"127.0.0.1:{request.getfixturevalue(f'store_{kind}').port}"
@@ -208,7 +209,9 @@ async def test_the_end_is_fixed_at_the_first_start_and_survives_expired_offsets(
 
 @in_memory
 async def test_timeouts_and_odd_exceptions_are_failures(store: Store) -> None:
-    it, release, calls = Subscription("n", timeout=0.05, retries=1, backoff=0), threading.Event(), []
+    it = Subscription("n", timeout=0.05, retries=1, backoff=0)
+    release = threading.Event()
+    calls = []
 
     @it.on(Noted)
     async def waits(recorded: Recorded) -> None:
@@ -233,7 +236,8 @@ async def test_timeouts_and_odd_exceptions_are_failures(store: Store) -> None:
 
 @in_memory
 async def test_a_handlers_events_name_their_cause(store: Store) -> None:
-    it, loop = Subscription("n"), asyncio.get_running_loop()
+    it = Subscription("n")
+    loop = asyncio.get_running_loop()
 
     @it.on(Noted)
     def plain(_recorded: Recorded) -> None:
@@ -261,7 +265,8 @@ async def test_an_undecodable_event_is_parked_unless_it_is_of_another_type(store
 
 @in_memory
 async def test_at_max_parked_the_event_is_retried_and_the_status_says_so(store: Store) -> None:
-    notes, status = Notes(max_parked=1, concurrency=1), SubscriptionStatus("notes", "shop")
+    notes = Notes(max_parked=1, concurrency=1)
+    status = SubscriptionStatus("notes", "shop")
     notes.broken = {"a1", "b1"}
     await write(store, "a1", "b1")
     with pytest.raises(StoreError, match=r"max_parked \(1\) is reached"):
@@ -274,7 +279,8 @@ async def test_at_max_parked_the_event_is_retried_and_the_status_says_so(store: 
 
 
 def test_failed_commits_are_repeated_and_stall_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    commit, calls = LocalGroup.commit, []
+    commit = LocalGroup.commit
+    calls = []
 
     async def flaky(group: LocalGroup, partition: int, offset: int) -> None:
         calls.append(offset)
@@ -299,7 +305,9 @@ def test_a_former_owner_cannot_release_a_stream(monkeypatch: pytest.MonkeyPatch)
         raise Unreachable("unknown member")
 
     async def case(store: Store) -> None:
-        notes, status, log = Notes(), SubscriptionStatus("notes", "shop"), store.parts.log
+        notes = Notes()
+        status = SubscriptionStatus("notes", "shop")
+        log = store.parts.log
         notes.broken = {"a1"}
         await write(store, "a1")
         await notes.it.run(store, once=True)
@@ -320,7 +328,9 @@ def test_a_former_owner_cannot_release_a_stream(monkeypatch: pytest.MonkeyPatch)
 
 def test_a_recreated_topic_is_not_resumed_silently() -> None:
     async def main() -> None:
-        notes, old, new = Notes(start="end"), MemoryLog(), MemoryLog()
+        notes = Notes(start="end")
+        old = MemoryLog()
+        new = MemoryLog()
         async with Store("shop", EVENTS, log=old) as store:
             await notes.it.run(store, once=True)
         new.sibling = old.sibling  # type: ignore[method-assign]
@@ -339,7 +349,8 @@ class Joined(msgspec.Struct, frozen=True, tag="joined"):
 
 
 def test_no_personal_value_is_parked_or_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    it, seen = Subscription("n", retries=0), []
+    it = Subscription("n", retries=0)
+    seen = []
     caplog.set_level("DEBUG", "moldau.eventstore")
 
     @it.on(Joined)
@@ -425,7 +436,9 @@ def test_members_share_partitions_although_a_handler_hangs(new_store: Any) -> No
 
 @pytest.mark.slow
 def test_it_outlasts_a_broker_outage_and_stops_when_its_topic_is_deleted(tmp_path: Path) -> None:
-    port, notes, status = free_port(), Notes(), SubscriptionStatus("notes", "shop")
+    port = free_port()
+    notes = Notes()
+    status = SubscriptionStatus("notes", "shop")
     settings = {**SETTINGS, "listeners": f"PLAINTEXT://127.0.0.1:{port}", "group.min.session.timeout.ms": "2000"}
     brokers = [InProcessBroker(tmp_path, settings) for _ in range(2)]
     short_session = {"session.timeout.ms": "2000", "heartbeat.interval.ms": "200"}

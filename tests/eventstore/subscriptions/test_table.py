@@ -26,7 +26,8 @@ class CountingLog(MemoryLog):
 @pytest.mark.parametrize("seed", range(3))
 def test_a_new_reader_gets_the_entries_from_a_bounded_tail(seed: int) -> None:
     async def main() -> None:
-        random, log = Random(seed), CountingLog()
+        random = Random(seed)
+        log = CountingLog()
         writers = [StreamTable[int](log, "t", int) for _ in range(2)]
         model = {f"old-{each}": each for each in range(20)}
         await writers[0].update(model.copy)
@@ -35,7 +36,8 @@ def test_a_new_reader_gets_the_entries_from_a_bounded_tail(seed: int) -> None:
             await random.choice(writers).update(changes.copy)
             model = {key: value for key, value in {**model, **changes}.items() if value is not None}
             if step % 37 == 0:
-                reader, log.read = StreamTable[int](log, "t", int), 0
+                reader = StreamTable[int](log, "t", int)
+                log.read = 0
                 await reader.refresh()
                 assert dict(reader.items()) == model
                 assert log.read < 200

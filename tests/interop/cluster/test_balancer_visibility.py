@@ -36,11 +36,13 @@ def fill_first_broker(connection: Connection) -> None:
 
 
 def test_moves_are_visible_from_the_plan_to_their_end(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    cluster, ports = Cluster(tmp_path, SETTINGS), {id: free_port() for id in (1, 2, 3)}
+    cluster = Cluster(tmp_path, SETTINGS)
+    ports = {id: free_port() for id in (1, 2, 3)}
     for id, node in cluster.nodes.items():
         node.configs |= {"moldau.metrics.listener": f"127.0.0.1:{ports[id]}", "moldau.audit.dir": f"{tmp_path}/a{id}"}
     with cluster:
-        moldau, connection = Commands(cluster.bootstrap, capsys), Connection.build(cluster.bootstrap, "")
+        moldau = Commands(cluster.bootstrap, capsys)
+        connection = Connection.build(cluster.bootstrap, "")
         fill_first_broker(connection)
         active = cluster.active_controller()
 

@@ -21,8 +21,11 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.external
 
-TOPIC, RECORDS, COMMITTED = "orders", 20, 7
-MOLDAU, KAFKA = 1, 2
+TOPIC = "orders"
+RECORDS = 20
+COMMITTED = 7
+MOLDAU = 1
+KAFKA = 2
 
 
 @pytest.fixture
@@ -34,7 +37,8 @@ def cluster(tmp_path: Path) -> Iterator[Nodes[BrokerProcess]]:
     moldau = MoldauBroker(tmp_path / "moldau", {**shared, **own, "process.roles": "broker,controller", "node.id": "1"})
     moldau.more_listeners.append(f"CONTROLLER://{controller}")
     kafka = ApacheKafka(tmp_path / "kafka", {**shared, "process.roles": "broker", "node.id": "2"})
-    kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+    kafka.cluster_id = CLUSTER_ID
+    kafka.features = SHARED_FEATURES
     kafka.configs["listeners"] = f"PLAINTEXT://{kafka.bootstrap}"
     with Nodes[BrokerProcess]({MOLDAU: moldau, KAFKA: kafka}) as nodes:
         make_topic(kafka.bootstrap, TOPIC, replicas=[[KAFKA]])

@@ -34,7 +34,10 @@ from tests.support.workloads.transaction_history import Outcome
 
 pytestmark = pytest.mark.prove  # test_join_and_leave.py has these steps; test_cluster_faults.py kills voters under load
 
-TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
+TOPIC = "orders"
+PAYMENTS = "payments"
+GROUP = "readers"
+PARTITIONS = 3
 CONFIGS = {
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
@@ -65,7 +68,8 @@ class Load:
 
     def problems(self, bootstrap: str) -> list[str]:
         """Errors that clients passed on, and promises that were broken. They have stopped."""
-        log, reads = read_all(bootstrap, TOPIC, PARTITIONS), self._member.reads
+        log = read_all(bootstrap, TOPIC, PARTITIONS)
+        reads = self._member.reads
         resumed = committed_offsets(bootstrap, TOPIC, GROUP, PARTITIONS)
         wanted = [number % EVERY_ABORT != EVERY_ABORT - 1 for number in range(len(self._payer.outcomes))]
         assert [outcome is Outcome.COMMITTED for outcome in self._payer.outcomes] == wanted, self._payer.ended
@@ -82,7 +86,8 @@ class Growing:
     """A cluster that is changed with the commands of docs/operate/cluster.md."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self._directory, self._stack = directory, stack
+        self._directory = directory
+        self._stack = stack
         self.nodes: dict[int, MoldauBroker] = {}
 
     @property

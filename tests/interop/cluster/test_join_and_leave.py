@@ -171,7 +171,8 @@ def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
 def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site, password = Site(tmp_path), 'p"w'
+    site = Site(tmp_path)
+    password = 'p"w'
     module = "org.apache.kafka.common.security.plain.PlainLoginModule"
     jaas = rf'{module} required username="n" password="p\"w" user_n="p\"w" user_admin="other";'
     security = {
@@ -187,7 +188,8 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
         "listener.name.controller.plain.sasl.jaas.config": jaas.replace(' user_admin="other"', ""),
     }
     first = first_node(tmp_path / "a", stack, **security)
-    client, tls = tmp_path / "client.properties", f"security.protocol=SASL_SSL\nssl.ca.location={site.ca}\n"
+    client = tmp_path / "client.properties"
+    tls = f"security.protocol=SASL_SSL\nssl.ca.location={site.ca}\n"
     node = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
     stack.callback(node.kill)
 
@@ -280,7 +282,9 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
 
 
 def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack, capsys) -> None:
-    first, password, client = first_node(tmp_path / "a", stack), tmp_path / "password", tmp_path / "client.properties"
+    first = first_node(tmp_path / "a", stack)
+    password = tmp_path / "password"
+    client = tmp_path / "client.properties"
     password.write_text("pw\n")
     assert run(["user", "create", "n", "--password-file", str(password), "-b", first.bootstrap]) == Exit.OK
     jaas = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="n" password="pw";'
@@ -323,7 +327,8 @@ def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_pat
             "sasl.mechanism.controller.protocol": "SCRAM-SHA-512",
             "listener.name.controller.scram-sha-512.sasl.jaas.config": jaas,
         }
-        file, listeners = tmp_path / f"{id}.properties", f"PLAINTEXT://127.0.0.1:0,CONTROLLER://{addresses[id]}"
+        file = tmp_path / f"{id}.properties"
+        listeners = f"PLAINTEXT://127.0.0.1:0,CONTROLLER://{addresses[id]}"
         settings = {**node.configs, "log.dirs": node.data_dir, "listeners": listeners}
         file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         options = ["--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg", "--user", "n", "--password-file", str(password)]

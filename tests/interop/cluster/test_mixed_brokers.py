@@ -55,10 +55,16 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.external
 
-TOPIC, COMPACTED, MOVED, TRANSACTIONS = "orders", "prices", "parcels", "__transaction_state"
+TOPIC = "orders"
+COMPACTED = "prices"
+MOVED = "parcels"
+TRANSACTIONS = "__transaction_state"
 WHOLE = (TOPIC, "__consumer_offsets", TRANSACTIONS)  # nothing of these is removed in so short a time
-EACH, KEYS = 100, 7
-CONTROLLER, OTHER, THIRD = 1, 2, 3
+EACH = 100
+KEYS = 7
+CONTROLLER = 1
+OTHER = 2
+THIRD = 3
 PATIENCE_S = 120
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 
@@ -107,7 +113,8 @@ class Mixed(Nodes[BrokerProcess]):
                 ours.more_listeners = listeners
             else:
                 kafka = self.nodes[id] = ApacheKafka(directory / str(id), own)
-                kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+                kafka.cluster_id = CLUSTER_ID
+                kafka.features = SHARED_FEATURES
                 kafka.more_listeners = listeners[:1]
                 kafka.configs["listeners"] = ",".join([f"PLAINTEXT://{kafka.bootstrap}", *listeners])
 
@@ -216,7 +223,8 @@ class Traffic:
     def _set_keys(self) -> None:
         """By their times these begin a new segment. One key is deleted."""
         for number in range(self.sent, self.sent + EACH):
-            key, value = b"%d" % (number % KEYS), b"%d" % number if number < self.sent + EACH - 1 else None
+            key = b"%d" % (number % KEYS)
+            value = b"%d" % number if number < self.sent + EACH - 1 else None
             self._keyed.produce(COMPACTED, value, key, timestamp=self._begun_ms + 100 * self.sent)
             self.latest[key] = value
         assert self._keyed.flush(PATIENCE_S) == 0

@@ -161,7 +161,9 @@ def test_quorum_leadership_moves_between_kafka_and_moldau_without_loss(tmp_path:
 def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
     """They begin with our snapshot, become voters, replay every kind of record that we write, and one of them leads."""
     with Quorum(tmp_path, static=False) as quorum:
-        moldau, ports, login_port = quorum.moldau, quorum.ports, free_port()
+        moldau = quorum.moldau
+        ports = quorum.ports
+        login_port = free_port()
         quorum.format_ours_by_kafkas_tool()
         moldau.configs |= record_kinds.SETTINGS
         moldau.more_listeners.append(f"SASL_PLAINTEXT://127.0.0.1:{login_port}")
@@ -216,7 +218,8 @@ def without_original_orders(image: MetadataImage) -> MetadataImage:
         )
         for topic in image.topics_by_id.values()
     ]
-    by_name, by_id = {topic.name: topic for topic in topics}, {topic.id: topic for topic in topics}
+    by_name = {topic.name: topic for topic in topics}
+    by_id = {topic.id: topic for topic in topics}
     return replace(image, topics_by_name=by_name, topics_by_id=by_id)
 
 

@@ -29,7 +29,8 @@ from tests.support.workloads.share_workers import ACCEPTING, DELIVERED, GROUP, T
 
 pytestmark = pytest.mark.slow
 
-MOLDAU, KAFKA = 1, 2
+MOLDAU = 1
+KAFKA = 2
 WITHOUT_SHARE_GROUPS = "bfc23334"
 MOVES = (0, 1, 0, 2, 0, 1, 0, 2)  # the role that changes sides: a cycle through all eight placements
 EARLIEST = {"share.auto.offset.reset": "earliest"}
@@ -37,11 +38,10 @@ EARLIEST = {"share.auto.offset.reset": "earliest"}
 
 def mixed_cluster(directory, controller):
     requirements.need_peer()
-    ours, kafka = (
-        MoldauBroker(directory / "moldau", {"moldau.cluster.id": CLUSTER_ID}),
-        ApacheKafka(directory / "kafka"),
-    )
-    kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+    ours = MoldauBroker(directory / "moldau", {"moldau.cluster.id": CLUSTER_ID})
+    kafka = ApacheKafka(directory / "kafka")
+    kafka.cluster_id = CLUSTER_ID
+    kafka.features = SHARED_FEATURES
     cluster = Nodes({MOLDAU: ours, KAFKA: kafka})
     for id, node in cluster.nodes.items():
         node.configs |= {
@@ -66,7 +66,8 @@ def connect(node):
 
 def send(cluster, jobs):
     with connect(cluster.leader(TOPIC)) as wire:
-        topic, batch = wait_for_topic(wire, TOPIC), batches.build([b"%d" % job for job in jobs])
+        topic = wait_for_topic(wire, TOPIC)
+        batch = batches.build([b"%d" % job for job in jobs])
         wait_until(lambda: produce(wire, topic, batch).error_code == 0, "the leader takes records")
     return topic
 
@@ -136,7 +137,8 @@ def check_unfinished_records_move(cluster, offset):
             for old in released:
                 assert member.acknowledge(old, old, ACCEPT) == 0, leaders
             assert member.acknowledge(offset, offset + 2, RELEASE, ACCEPT, REJECT) == 0, leaders
-            released, offset = {offset: 2}, offset + 3
+            released = {offset: 2}
+            offset = offset + 3
 
 
 @pytest.mark.external
@@ -176,7 +178,8 @@ def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_pa
     def set_level(command, level):
         return run(["cluster", command, "--feature", f"share.version={level}", "-b", cluster.bootstrap]) == Exit.OK
 
-    cluster, earlier = Cluster(tmp_path, SETTINGS, nodes=nodes), source_of(WITHOUT_SHARE_GROUPS, tmp_path)
+    cluster = Cluster(tmp_path, SETTINGS, nodes=nodes)
+    earlier = source_of(WITHOUT_SHARE_GROUPS, tmp_path)
     old = dict(cluster.nodes)
     for node in old.values():
         node.source = earlier

@@ -103,7 +103,8 @@ def prices(connection: Connection) -> list[tuple[int, int, bytes]]:
 
 def test_a_secured_apache_kafka_moves_into_a_tenant(tmp_path: Path, capsys) -> None:
     requirements.need_peer()
-    site, address = Site(tmp_path / "site"), f"127.0.0.1:{free_port()}"
+    site = Site(tmp_path / "site")
+    address = f"127.0.0.1:{free_port()}"
     kafka = ApacheKafka(tmp_path / "old", {**SETTINGS, **site.keys(), "log.cleaner.backoff.ms": "200"})
     kafka.more_listeners.append(f"SASL_SSL://{address}")
     kafka.configs["sasl.enabled.mechanisms"] = "SCRAM-SHA-256"
@@ -117,10 +118,13 @@ def test_a_secured_apache_kafka_moves_into_a_tenant(tmp_path: Path, capsys) -> N
         f"ssl.truststore.type=PEM\nssl.truststore.location={site.ca}\n"
     )
     old_shop = Connection.build(None, "", login.read_text(), {"sasl.username": "shop"}, TIMEOUT_S)
-    numbers, committed, seen = itertools.count(), [], []
+    numbers = itertools.count()
+    committed = []
+    seen = []
     with kafka, moldau:
         old, new = (Connection.build(broker.bootstrap, "", timeout_s=TIMEOUT_S) for broker in (kafka, moldau))
-        at_old, at_new = Commands(kafka.bootstrap, capsys), Commands(moldau.bootstrap, capsys)
+        at_old = Commands(kafka.bootstrap, capsys)
+        at_new = Commands(moldau.bootstrap, capsys)
         create_tenant(new, "red")
         for connection, user in ((old, "mirror"), (old, "shop"), (new, "red/shop")):
             set_password(connection, user, "secret", [SHA256])

@@ -23,7 +23,8 @@ def test_a_crashed_broker_is_fenced_by_its_supervisor_or_its_next_process(tmp_pa
     """Its sessions outlast the test. Broker 2 is supervised; broker 3 is started again by hand, and only follows."""
     requirements.need_peer()
     kafka = ApacheKafka(tmp_path / "kafka", {"broker.session.timeout.ms": "3600000"})
-    kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
+    kafka.cluster_id = CLUSTER_ID
+    kafka.features = SHARED_FEATURES
     configs = {
         "process.roles": "broker",
         "moldau.cluster.id": CLUSTER_ID,

@@ -43,7 +43,8 @@ def second_moldau_node(directory: Path, nodes: Nodes) -> MoldauBroker:
 def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: Path, kind: str) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=False)
-    ours, other = nodes.by_id[OLD], nodes.by_id[NEW[0]]
+    ours = nodes.by_id[OLD]
+    other = nodes.by_id[NEW[0]]
     if kind == "earlier-release":
         other = second_moldau_node(tmp_path, nodes)
         other.source = source_of(WITHOUT_TENANTS, tmp_path)

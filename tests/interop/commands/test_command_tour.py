@@ -69,7 +69,9 @@ class Terminal:
 
     def run(self, command: str) -> tuple[int, str, str]:
         """Exit code, output and messages of a command."""
-        code, output, messages = 0, b"", ""
+        code = 0
+        output = b""
+        messages = ""
         for stage in command.removeprefix("$ ").split(" | "):
             code, output, messages = self._run_stage(stage, output)
             if code:
@@ -97,7 +99,8 @@ class Terminal:
 
 @pytest.mark.external
 def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
-    port, metrics = free_port(), free_port()
+    port = free_port()
+    metrics = free_port()
     text = TOUR.read_text()
     for there, here in {
         "0.0.0.0:9092": f"127.0.0.1:{port}",

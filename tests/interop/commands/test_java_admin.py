@@ -73,7 +73,8 @@ def test_the_java_tools_delete_records_and_show_log_sizes(
 def test_the_java_group_command_administers_a_group_until_its_deletion(
     broker: BrokerProcess, run: Tools, new_topic
 ) -> None:
-    topic, group = new_topic(2), f"group-{uuid.uuid4().hex[:12]}"
+    topic = new_topic(2)
+    group = f"group-{uuid.uuid4().hex[:12]}"
     Confluent(broker.bootstrap).produce(topic, [b"%d" % number for number in range(10)], "none")
     member = ConfluentMember(broker.bootstrap, group, topic).start()
     try:

@@ -76,7 +76,8 @@ def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
 
 
 def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
-    log, data_dir = tmp_path / "app.log", tmp_path / "data"
+    log = tmp_path / "app.log"
+    data_dir = tmp_path / "data"
     written = 0
     generator = random.Random(7)
     for _ in range(amount("quickstart_kills", test=1, prove=10)):

@@ -7,7 +7,8 @@ __all__ = ["cluster", "moldau", "topic"]
 
 
 def test_a_share_group_is_declared_reset_consumed_and_deleted(moldau, topic, tmp_path):
-    group, file = f"{topic}-workers", tmp_path / "group.toml"
+    group = f"{topic}-workers"
+    file = tmp_path / "group.toml"
 
     def offsets():
         return [(row["committed"], row["lag"]) for row in moldau.json("group", "describe", group)["offsets"]]

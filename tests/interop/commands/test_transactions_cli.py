@@ -24,7 +24,10 @@ from tests.support.wire.transactional_producer import Producer, errors
 __all__ = ["cluster", "moldau", "topic"]
 
 TOOL = "org.apache.kafka.tools.TransactionsCommand"
-BROKER, EVERY_BROKER, SET, DELETE = 4, "", 0, 1
+BROKER = 4
+EVERY_BROKER = ""
+SET = 0
+DELETE = 1
 
 
 @contextmanager

@@ -189,7 +189,8 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
     with project.cleaned_up():
         project.start(ADMIN="top-s3cret")
         assert project.output.count("ready") == 1, "scripts wait for this word"
-        addresses, tls = project.addresses, ssl.create_default_context(cafile=site.ca)
+        addresses = project.addresses
+        tls = ssl.create_default_context(cafile=site.ca)
         with pytest.raises(urllib.error.HTTPError, match="401") as raised:
             get(f"{addresses['connect']}/connectors", tls)
         raised.value.close()

@@ -28,7 +28,8 @@ def parsed(text: str) -> AvroSchema | None:
 
 def test_decisions_texts_and_readable_values_are_those_of_apache_avro(tmp_path: Path) -> None:
     random = Random(20261221)
-    pairs, lines = [], []
+    pairs = []
+    lines = []
     for index in range(PAIRS):
         old = SchemaMaker(random).type()
         new = changed(old, random) if index % 4 else SchemaMaker(random).type()

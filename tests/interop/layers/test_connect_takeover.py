@@ -58,7 +58,8 @@ def put(kafka: ConnectApi, config: dict[str, str]) -> None:
 
 
 def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path) -> None:
-    log, copy = tmp_path / "in", tmp_path / "copy"
+    log = tmp_path / "in"
+    copy = tmp_path / "copy"
     lines = [f"line {number:02}" for number in range(30)]
 
     def source(name: str, topic: str = "others") -> dict[str, str]:

@@ -159,7 +159,8 @@ def user(world: World, request: pytest.FixtureRequest) -> Iterator[Visitor]:
 
 @pytest.mark.external
 def test_the_map_is_refreshed_in_place(world: World, user: Visitor) -> None:
-    page, topic = user.page, f"live-{user.suffix}"
+    page = user.page
+    topic = f"live-{user.suffix}"
     connection = Connection.build(world.bootstrap, "")
     make_topic(world.bootstrap, topic, 1)
     with BrokerPool(connection) as brokers:

@@ -68,7 +68,8 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
     [topics.orders]\n[topics.copies]\n[topics.shop-accounts-changelog]\n[topics.shop-hourly-changelog]
     [streams.shop]\napp = "shop:app"
     """
-    project, connection = Project(tmp_path, platform, shop=FAUST_APP), Connection.build(broker.bootstrap, "", "", login)
+    project = Project(tmp_path, platform, shop=FAUST_APP)
+    connection = Connection.build(broker.bootstrap, "", "", login)
 
     def status(password="s3cret"):
         headers = {"Authorization": basic_authorization("ann", password)}

@@ -139,7 +139,8 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    port, ask = free_port(), cluster.ask
+    port = free_port()
+    ask = cluster.ask
     source = {"connector.class": "FileStreamSource", "file": "absent.log"}
     sink = {"connector.class": "JdbcSink", "topics": "shared", "connection.url": "jdbc:sqlite:/absent/a.db"}
     connectors = [
@@ -203,7 +204,8 @@ def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluste
     for word in words:
         producer.produce("lines", word)
     assert producer.flush(30) == 0
-    ports, ask = (free_port(), free_port()), cluster.ask
+    ports = (free_port(), free_port())
+    ask = cluster.ask
     secure = ["--certificate", cluster.site.broker, "--login", *cluster.login("program")]
     one, two = (
         cluster.process(port, "streams", "run", "words:app", "--http", f"127.0.0.1:{port}", *secure) for port in ports
@@ -237,7 +239,8 @@ def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluste
 
 @pytest.mark.parametrize("cluster", ["moldau"], indirect=True)  # the event store needs Moldau brokers
 def test_the_status_of_a_projection_needs_an_authorized_login(cluster: Cluster) -> None:
-    port, ask = free_port(), cluster.ask
+    port = free_port()
+    ask = cluster.ask
     (cluster.directory / "views.py").write_text(PROJECTION)
     command = ["eventstore", "project", "views:view", "views:store", "--database", "sqlite:///view.db"]
     secure = ["--http", f"127.0.0.1:{port}", "--certificate", cluster.site.broker, "--login"]

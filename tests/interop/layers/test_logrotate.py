@@ -84,7 +84,8 @@ def rotate(log: Path, options: str) -> None:
     "options", ["nocreate", "nocreate\n compress\n delaycompress", "copytruncate", "copytruncate\n compress"]
 )
 def test_no_line_is_lost_or_doubled(log: Path, pattern: str, options: str) -> None:
-    topics, generator = MemoryTopics(), random.Random(options)
+    topics = MemoryTopics()
+    generator = random.Random(options)
     settings = {"file": f"{log.parent}/{pattern}", "topic": "logs", "batch.size": "500"}
     with Program(log) as program:
         for _ in range(ROTATIONS):

@@ -157,7 +157,8 @@ def test_the_command_line_speaks_with_serializers(
 
 def test_the_confluent_registry_client_can_use_every_supported_call(client: SchemaRegistryClient, topic: str) -> None:
     """Everything it can ask for that we serve."""
-    inner, outer = f"{topic}-inner", f"{topic}-outer"
+    inner = f"{topic}-inner"
+    outer = f"{topic}-outer"
     schema = ConfluentSchema('{"type":"record","name":"Inner","fields":[]}', "AVRO")
     first = client.register_schema(inner, schema)
     used = [SchemaReference("Inner", inner, 1)]

@@ -161,7 +161,9 @@ def wait_while_running(processes: list[subprocess.Popen[bytes]], condition: Call
 
 @pytest.mark.prove  # the next test has the same programs, without processes
 def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -> None:
-    port, registry_port, console_port = free_port(), free_port(), free_port()
+    port = free_port()
+    registry_port = free_port()
+    console_port = free_port()
     issue(tmp_path, by="old", trusted=["old"])
     for name, text in FILES.items():
         (tmp_path / name).write_text(text)
@@ -248,7 +250,9 @@ def on_thread(work: Callable[[], object], stop: Callable[[], object]) -> Iterato
 
 @contextmanager
 def produce_and_consume(connection: Connection, _directory: Path) -> Iterator[Check]:
-    producer, sent, read = CliProducer(connection, "lines", ProduceOptions()), [], []
+    producer = CliProducer(connection, "lines", ProduceOptions())
+    sent = []
+    read = []
     with CliConsumer(connection, ["lines"], start="start", stop=False, count=None, group=None, partitions=()) as reader:
 
         def check(word: str) -> None:
@@ -294,7 +298,9 @@ def stream_program(connection: Connection, _directory: Path) -> Iterator[Check]:
         assert producer.flush(60) == 0
         wait_until(lambda: word in seen)
 
-    app, stopping, seen = App("copy"), ShutdownFlag(), []
+    app = App("copy")
+    stopping = ShutdownFlag()
+    seen = []
     app.stream("lines", value=str).filter(lambda line: bool(seen.append(line))).to("copied")
     with on_thread(StreamWorker(app.plan(), connection, stopping).run, stopping.request):
         yield check
@@ -324,7 +330,11 @@ def event_store(connection: Connection, directory: Path) -> Iterator[Check]:
     store = partial(
         Store, "accounts", EVENTS, partitions=1, bootstrap_servers=connection.bootstrap, settings=connection.settings
     )
-    subscription, view, stopping, handled, projected = Subscription("s"), Projection("v", []), ShutdownFlag(), [], []
+    subscription = Subscription("s")
+    view = Projection("v", [])
+    stopping = ShutdownFlag()
+    handled = []
+    projected = []
     subscription.on(Opened)(handle)
     view.on(Opened)(lambda _database, recorded: projected.append(recorded.event.owner))
     with on_thread(lambda: asyncio.run(work()), stopping.request):
@@ -368,7 +378,8 @@ def test_a_program_outlives_a_new_ca_and_a_new_client_certificate(
 
 
 def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Path) -> None:
-    ports, controller_port = {1: free_port(), 2: free_port()}, free_port()
+    ports = {1: free_port(), 2: free_port()}
+    controller_port = free_port()
     issue(tmp_path, by="old", trusted=["old"])
 
     def node(node_id: int) -> InProcessBroker:
@@ -412,7 +423,8 @@ def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Pat
 
 
 def test_a_sink_whose_ca_is_late_says_so_and_recovers(tmp_path: Path) -> None:
-    site, port = Site(tmp_path), free_port()
+    site = Site(tmp_path)
+    port = free_port()
     put(tmp_path / "trusted.pem", Path(site.ca).read_bytes())
     broker = site.settings(listeners=f"SSL://127.0.0.1:{port}")
     settings = {"security.protocol": "ssl", "ssl.ca.location": str(tmp_path / "trusted.pem")}

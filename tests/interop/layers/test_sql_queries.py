@@ -39,8 +39,10 @@ def test_a_query_reads_only_committed_records(request: pytest.FixtureRequest, se
 @pytest.mark.parametrize("server", ["broker", pytest.param("apache_kafka", marks=pytest.mark.external)])
 def test_a_declaration_follows_its_program_and_its_topic(request: pytest.FixtureRequest, server: str) -> None:
     topics = Topics(request.getfixturevalue(server).bootstrap)
-    connection, topic = Connection.build(topics.bootstrap, "", "", {}), topics.new()
-    cluster, app = Admin(connection), f"app-{topic}"
+    connection = Connection.build(topics.bootstrap, "", "", {})
+    topic = topics.new()
+    cluster = Admin(connection)
+    app = f"app-{topic}"
 
     def stored() -> list[tuple[str, str]]:
         return [(view.program, view.columns["n"]) for view in read_declarations(connection, [topic]).values()]
@@ -62,7 +64,8 @@ def test_a_declaration_follows_its_program_and_its_topic(request: pytest.Fixture
 
 
 def test_a_program_is_reported_while_an_old_record_waits(request: pytest.FixtureRequest) -> None:
-    bootstrap, now_s = request.getfixturevalue("broker").bootstrap, 1_700_000_000
+    bootstrap = request.getfixturevalue("broker").bootstrap
+    now_s = 1_700_000_000
     topic = Topics(bootstrap).new([Sent(1, timestamp=now_s * 1000)])
     watch = FeedWatch(Connection.build(bootstrap, "", "", {}), clock=lambda: now_s)
     view = ViewDeclaration(topic, "v", "v", "", ViewKind.UPDATING, {})

@@ -105,7 +105,8 @@ def written_by_confluent(client: SchemaRegistryClient, form: str, topic: str, *,
             import "google/type/date.proto"; import "confluent/type/decimal.proto";
             message Order {{ google.protobuf.Timestamp at = 1; int32 count = 2; string id = 3;
             confluent.type.Decimal price = 4; google.type.Date day = 5; {"string note = 6;" * new} }}""")
-        price, day = {"value": (1250).to_bytes(2), "scale": 2}, {"year": 2020, "month": 2, "day": 29}
+        price = {"value": (1250).to_bytes(2), "scale": 2}
+        day = {"year": 2020, "month": 2, "day": 29}
         message = kind(id=str(ID), price=price, day=day, **({"note": "new"} if new else {}))
         message.at.FromDatetime(AT)
         return ProtobufSerializer(kind, client)(message, context(topic))
@@ -159,7 +160,8 @@ def read(broker: BrokerProcess, topic: str, count: int) -> list[Any]:
 def worker_of(
     app: App, broker: BrokerProcess, url: str, *, once: bool = False, **more: str
 ) -> tuple[StreamWorker, ShutdownFlag]:
-    settings, stopping = {"schema.registry.url": url, "retries.max.wait.ms": "100", **more}, ShutdownFlag()
+    settings = {"schema.registry.url": url, "retries.max.wait.ms": "100", **more}
+    stopping = ShutdownFlag()
     return StreamWorker(app.plan(), Connection.build(broker.bootstrap, "", "", settings), stopping, once=once), stopping
 
 

@@ -49,7 +49,8 @@ def test_current_reads_follow_a_transaction_beside_a_quiet_partition(
     broker: BrokerProcess, new_topic: NewTopic
 ) -> None:
     topic = new_topic(partitions=2)
-    busy, quiet = (topic, 0), (topic, 1)
+    busy = (topic, 0)
+    quiet = (topic, 1)
     producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
     producer.list_topics(topic)
     producer.init_transactions()

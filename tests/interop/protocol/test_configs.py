@@ -33,7 +33,11 @@ from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic
 
-TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
+TOPIC = 2
+BROKER = 4
+LOGGER = 8
+METRICS = 16
+GROUP = 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 MESSAGE_TOO_LARGE = 10
 

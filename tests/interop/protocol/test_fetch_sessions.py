@@ -56,7 +56,9 @@ def write(producer: confluent_kafka.Producer, topic: str, sent: dict[int, list[b
 
 def follow(bootstrap: str, topic: str) -> Readers:
     """One partition after the other gets a record; some are paused for a while, one is read again."""
-    producer, readers, choice = producer_of(bootstrap), Readers(bootstrap, topic), random.Random(5)
+    producer = producer_of(bootstrap)
+    readers = Readers(bootstrap, topic)
+    choice = random.Random(5)
     sent: dict[int, list[bytes]] = {index: [] for index in range(PARTITIONS)}
     for _ in range(60):
         write(producer, topic, sent, choice.randrange(PARTITIONS))
@@ -80,7 +82,8 @@ def follow(bootstrap: str, topic: str) -> Readers:
 @pytest.mark.external
 def test_java_reads_many_partitions(broker: BrokerProcess, new_topic: Any) -> None:
     Java.need()
-    topic, producer = new_topic(PARTITIONS), producer_of(broker.bootstrap)
+    topic = new_topic(PARTITIONS)
+    producer = producer_of(broker.bootstrap)
     values = [b"%d" % number for number in range(2000)]
     for number, value in enumerate(values):
         producer.produce(topic, value, partition=number % (PARTITIONS - 5))

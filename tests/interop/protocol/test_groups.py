@@ -30,7 +30,8 @@ def seen_by(members: list[Member]) -> set[bytes]:
 
 @pytest.mark.parametrize("kind", MEMBERS, ids=lambda kind: kind.name)
 def test_members_that_come_and_go_read_each_record_once(kind: type[Member], broker: BrokerProcess, new_topic) -> None:
-    topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
+    topic = new_topic(PARTITIONS)
+    group = f"group-{uuid.uuid4().hex[:8]}"
     everyone: list[Member] = []
     try:
         for size in (1, 2, 3):
@@ -56,7 +57,8 @@ def test_members_that_come_and_go_read_each_record_once(kind: type[Member], brok
 def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobody(
     kind: type[Member], broker: BrokerProcess, new_topic
 ) -> None:
-    topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
+    topic = new_topic(PARTITIONS)
+    group = f"group-{uuid.uuid4().hex[:8]}"
     stays = kind(broker.bootstrap, group, topic, "stays").start()
     wait_until(lambda: shared_out([stays], PARTITIONS), "the first member owns all")
     returns = kind(broker.bootstrap, group, topic, "returns").start()
@@ -64,7 +66,8 @@ def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobo
     try:
         wait_until(lambda: shared_out([stays, returns], PARTITIONS), "two members share the topic")
         wait_until(lambda: stays.assignments >= kind.assignments_to_share, "both were told so")
-        assignments, owned = stays.assignments, returns.owned
+        assignments = stays.assignments
+        owned = returns.owned
         returns.stop()
         again = kind(broker.bootstrap, group, topic, "returns").start()
         wait_until(lambda: again is not None and again.owned == owned, "the same instance owns the same partitions")
@@ -78,7 +81,8 @@ def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobo
 
 
 def test_a_second_consumer_with_a_taken_instance_id_fences_the_first(broker: BrokerProcess, new_topic) -> None:
-    topic, group = new_topic(), f"group-{uuid.uuid4().hex[:8]}"
+    topic = new_topic()
+    group = f"group-{uuid.uuid4().hex[:8]}"
     settings = {
         "bootstrap.servers": broker.bootstrap,
         "group.id": group,
@@ -86,7 +90,8 @@ def test_a_second_consumer_with_a_taken_instance_id_fences_the_first(broker: Bro
         "heartbeat.interval.ms": 200,
         "session.timeout.ms": SESSION_TIMEOUT_MS,
     }
-    first, second = confluent_kafka.Consumer(settings), confluent_kafka.Consumer(settings)
+    first = confluent_kafka.Consumer(settings)
+    second = confluent_kafka.Consumer(settings)
     errors: list[int] = []
 
     def poll(consumer: confluent_kafka.Consumer) -> None:
@@ -107,7 +112,8 @@ def test_a_second_consumer_with_a_taken_instance_id_fences_the_first(broker: Bro
 
 
 def test_a_group_goes_on_from_its_committed_offsets(broker: BrokerProcess, new_topic) -> None:
-    topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
+    topic = new_topic(PARTITIONS)
+    group = f"group-{uuid.uuid4().hex[:8]}"
     first = MEMBERS[0](broker.bootstrap, group, topic).start()
     sent = produce(broker, topic, 0, 120)
     wait_until(lambda: seen_by([first]) == sent, "all seen")

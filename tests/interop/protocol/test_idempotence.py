@@ -77,7 +77,8 @@ def test_each_record_is_stored_once_and_in_order_across_a_restart(
 ) -> None:
     with chosen(tmp_path, {"offsets.topic.num.partitions": "1"}) as broker:
         make_topic(broker.bootstrap, "orders")
-        halfway, failures = threading.Event(), []
+        halfway = threading.Event()
+        failures = []
 
         def work() -> None:
             try:

@@ -98,7 +98,8 @@ def test_only_released_records_come_again(client: str, broker: BrokerProcess, wi
 @pytest.mark.timeout(300)
 def test_kafkas_tools_consume_describe_reset_and_delete(broker: BrokerProcess, queue: str) -> None:
     requirements.need_peer()
-    tools, address = "org.apache.kafka.tools.consumer", f"--bootstrap-server {broker.bootstrap}"
+    tools = "org.apache.kafka.tools.consumer"
+    address = f"--bootstrap-server {broker.bootstrap}"
     consume = f"{tools}.ConsoleShareConsumer {address} --group {queue} --topic {queue} --max-messages {len(JOBS)}"
     assert peer.run_tool(*consume.split()).split() == JOBS
     group = f"--group {queue}"

@@ -44,7 +44,8 @@ def test_every_topic_keeps_its_codec(codec: str, broker: BrokerProcess, new_topi
 @pytest.mark.external
 def test_java_writes_and_reads(broker: BrokerProcess, new_topic: Any) -> None:
     Java.need()
-    topic, values = new_topic(1, **{"compression.type": "lz4"}), monotonic(2000)
+    topic = new_topic(1, **{"compression.type": "lz4"})
+    values = monotonic(2000)
     Java(broker.bootstrap).produce(topic, values, "gzip")
     assert Java(broker.bootstrap).consume(topic, len(values)) == values
     assert codecs_of(broker, topic) == {NUMBERS["lz4"]}

@@ -27,7 +27,8 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.wire.transactional_producer import Producer
 
 # The protocol of KIP-890: Produce brings its partition into the transaction, EndTxn raises the epoch.
-ADDS_ITSELF, RAISES_EPOCH = 12, 5
+ADDS_ITSELF = 12
+RAISES_EPOCH = 5
 READ_COMMITTED = 1
 EPOCHS_TIMEOUT_S = 600  # for 32,767 requests on a busy machine
 
@@ -99,7 +100,8 @@ def test_consecutive_transactions_work_also_when_epochs_run_out(
 ) -> None:
     """Also where the epochs of the producer's id run out, as they do every 32,767 transactions."""
     with Wire(broker.host, broker.port) as wire:
-        topic, me = new_topic(wire), Producer(wire.call, f"row-{uuid.uuid4().hex[:8]}")
+        topic = new_topic(wire)
+        me = Producer(wire.call, f"row-{uuid.uuid4().hex[:8]}")
         me.begin()
         if epochs_left is not None:
             me.use_up_epochs(wire, epochs_left)
@@ -113,7 +115,8 @@ def test_consecutive_transactions_work_also_when_epochs_run_out(
 @pytest.mark.timeout(EPOCHS_TIMEOUT_S)
 def test_an_older_client_begins_where_epochs_have_run_out(broker: BrokerProcess) -> None:
     with Wire(broker.host, broker.port) as wire:
-        topic, me = new_topic(wire, 2), Producer(wire.call, f"last-{uuid.uuid4().hex[:8]}")
+        topic = new_topic(wire, 2)
+        me = Producer(wire.call, f"last-{uuid.uuid4().hex[:8]}")
         me.begin()
         me.use_up_epochs(wire)
     for value in ("0", "2"):
@@ -127,7 +130,8 @@ def test_an_older_client_begins_where_epochs_have_run_out(broker: BrokerProcess)
 @pytest.mark.parametrize("commit", [True, False])
 def test_a_delayed_end_does_not_touch_the_next_transaction(broker: BrokerProcess, *, commit: bool) -> None:
     with Wire(broker.host, broker.port) as wire:
-        topic, me = new_topic(wire), Producer(wire.call, f"late-{uuid.uuid4().hex[:8]}")
+        topic = new_topic(wire)
+        me = Producer(wire.call, f"late-{uuid.uuid4().hex[:8]}")
         me.begin()
         assert me.produce(topic, b"first", version=ADDS_ITSELF).error_code == 0
         late = EndTxnRequest(me.name, me.id, me.epoch, commit)

@@ -22,7 +22,9 @@ pytestmark = pytest.mark.external
 
 def test_kafkas_tools_log_in_with_the_saved_file(tmp_path: Path) -> None:
     requirements.need_peer()
-    certs, saved, secured = tmp_path / "certs", tmp_path / "red.properties", f"127.0.0.1:{free_port()}"
+    certs = tmp_path / "certs"
+    saved = tmp_path / "red.properties"
+    secured = f"127.0.0.1:{free_port()}"
     assert run(["cert", "ca", "--dir", str(certs)]) == Exit.OK
     assert run(["cert", "issue", "broker", "--host", "127.0.0.1", "--dir", str(certs)]) == Exit.OK
     settings = {

@@ -42,7 +42,8 @@ def gets_in(listener: SaslListener, mechanism: str, name: str, password: str) ->
 
 
 def test_a_user_is_created_changed_and_deleted(place: Place) -> None:
-    moldau, name = place.moldau, f"user-{uuid.uuid4().hex[:8]}"
+    moldau = place.moldau
+    name = f"user-{uuid.uuid4().hex[:8]}"
     moldau("user", "create", name, "--mechanism", "SCRAM-SHA-256", "--mechanism", "SCRAM-SHA-512", stdin=b"pencil\n")
     assert gets_in(place.listener, "SCRAM-SHA-512", name, "pencil")
     (row,) = moldau.json("user", "list", name)
@@ -82,7 +83,8 @@ def test_a_token_is_created_used_and_expired(place: Place) -> None:
 def test_the_java_tools_manage_users_and_delegation_tokens(place: Place) -> None:
     """ConfigCommand makes a user, who makes a token with DelegationTokenCommand."""
     requirements.need_peer()
-    listener, directory = place.listener, place.directory
+    listener = place.listener
+    directory = place.directory
     as_alice = listener.java(directory / "alice.properties")
     configs = ("--bootstrap-server", listener.bootstrap, "--command-config", as_alice, "--entity-type", "users")
     asked = "SCRAM-SHA-512=[iterations=4096,password=pencil]"

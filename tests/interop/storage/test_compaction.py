@@ -126,7 +126,8 @@ def committed(settings: dict[str, object]) -> list[tuple[int, str]]:
 
 def test_an_open_share_group_skips_compacted_records(compacting: BrokerProcess) -> None:
     """Compaction removes records that the member holds, and records that the group has not reached yet."""
-    bootstrap, name = compacting.bootstrap, "compacted-queue"
+    bootstrap = compacting.bootstrap
+    name = "compacted-queue"
     make_topic(bootstrap, name, 1, COMPACTED)
     model: Model = {}
     accepted: dict[int, confluent_kafka.Message] = {}

@@ -202,7 +202,8 @@ class Pair:
 
     def invite(self, broker: BrokerProcess) -> None:
         """One more user with a SCRAM password, a right, and a delegation token that speaks for him."""
-        gate, name = self.validation_queues[broker], f"of {broker.name}"
+        gate = self.validation_queues[broker]
+        name = f"of {broker.name}"
         connection = Connection(gate.bootstrap, gate.librdkafka())
         users.set_password(connection, name, "pencil", [SHA256])
         right = (
@@ -248,7 +249,8 @@ class Pair:
 def test_a_data_directory_moves_between_kafka_and_moldau(tmp_path: Path, end: str) -> None:
     requirements.need_peer()
     pair = Pair(tmp_path, end)
-    kafka, moldau = pair.kafka, pair.moldau
+    kafka = pair.kafka
+    moldau = pair.moldau
     topics = {"plain": {"segment.bytes": "1048576"}, "compacted": {"cleanup.policy": "compact"}}
     try:
         kafka.start()

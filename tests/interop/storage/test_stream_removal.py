@@ -43,7 +43,8 @@ def create(broker: BrokerProcess, replicas: int = 1) -> None:
 
 
 def expect_version(broker: BrokerProcess, key: str, version: int) -> None:
-    conflict, batch = f"MOLDAU_VERSION_CONFLICT expected=99 actual={version}", versioned_batch([(key, 100)])
+    conflict = f"MOLDAU_VERSION_CONFLICT expected=99 actual={version}"
+    batch = versioned_batch([(key, 100)])
     with Wire(broker.host, broker.port) as wire:
         wait_until(lambda: produce(wire, TOPIC, batch).error_message == conflict, f"{key} is at {version}")
 

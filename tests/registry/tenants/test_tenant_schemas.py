@@ -168,7 +168,9 @@ def register(client: RegistryClient, subject: str, text: str, *references: Schem
 
 
 def test_subjects_ids_and_settings_stay_in_their_tenant(fresh: Served) -> None:
-    red, blue, root = fresh.client("red/admin"), fresh.client("blue/admin"), fresh.client("root")
+    red = fresh.client("red/admin")
+    blue = fresh.client("blue/admin")
+    root = fresh.client("root")
     secret = register(red, "same-value", record("Secret", a="int"))
     register(red, ":.lab:only-red", record("Lab", a="int"))
     own = register(blue, "same-value", record("Other", b="string"))
@@ -235,7 +237,8 @@ def test_the_tenants_own_acls_apply(served: Served) -> None:
 
 
 def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served) -> None:
-    owner, reader = served.tenant("owner"), served.tenant("reader")
+    owner = served.tenant("owner")
+    reader = served.tenant("reader")
     served.topic("owner", "orders")
     register(owner, "money", record("Money", cents="long"))
     uses = record("Order", price="Money")
@@ -275,7 +278,9 @@ def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served
 
 
 def test_an_id_that_means_two_schemas_needs_a_topic(fresh: Served) -> None:
-    seller, buyer, root = fresh.tenant("seller"), fresh.tenant("buyer"), fresh.client("root")
+    seller = fresh.tenant("seller")
+    buyer = fresh.tenant("buyer")
+    root = fresh.client("root")
     fresh.topic("seller", "orders")
     for client, field in ((seller, "cents"), (buyer, "euros")):
         register(client, "money", record("Money", **{field: "long"}))
@@ -332,7 +337,8 @@ def test_a_later_tenant_of_the_same_name_starts_empty(served: Served) -> None:
     delete_tenant(served.site.root, "again")
     served.site.add_tenant("again", {"admins": "User:new"})
     served.site.add_user("again/new")
-    again, root = served.client("again/new"), served.client("root")
+    again = served.client("again/new")
+    root = served.client("root")
     assert again.subjects() == []
     assert refusal(again.schema, old).status == 404
     register(again, "orders-value", '"string"')
@@ -359,7 +365,8 @@ def test_a_listener_accepts_only_users_of_its_own_tenant(served: Served, in_tena
 
 
 PAYMENT = b"\0\0\0\0\1\xce\x0f\x0e"  # schema 1, with the numbers 999 and 7
-OF_RED, OF_BLUE = {"cents": 999, "customer": 7}, {"customer": 999, "cents": 7}
+OF_RED = {"cents": 999, "customer": 7}
+OF_BLUE = {"customer": 999, "cents": 7}
 
 
 def import_payment(client: RegistryClient, subject: str, fields: dict[str, int]) -> None:
@@ -425,7 +432,8 @@ def test_a_shared_record_without_a_shared_schema_is_not_read_with_the_readers(se
 
 
 def test_an_own_record_is_not_read_with_a_shared_schema_unless_its_id_is_unique(served: Served) -> None:
-    red, blue = served.client(served.red), served.client(served.blue)
+    red = served.client(served.red)
+    blue = served.client(served.blue)
     unique = register(red, "pay-key", '"string"')
     import_payment(red, "pay-value", OF_RED)
     share_payments(served)
@@ -623,7 +631,9 @@ def move_share_to_green(served: Served) -> None:
 def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    blue, stopping, moving = colliding_payments(served), ShutdownFlag(), threading.Lock()
+    blue = colliding_payments(served)
+    stopping = ShutdownFlag()
+    moving = threading.Lock()
 
     def prepare_after_the_move(*arguments: Any, **options: Any) -> Any:
         with moving:  # a program that finds its topic missing stops
@@ -648,11 +658,13 @@ def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
 def test_consume_reads_a_moved_share_from_its_start(
     served: Served, group: str | None, value_format: str | None
 ) -> None:
-    blue, registry = colliding_payments(served), partial(served.client, served.blue)
+    blue = colliding_payments(served)
+    registry = partial(served.client, served.blue)
     reader = CliConsumer(blue, ["red-pay"], start="start", stop=False, count=3, group=group, partitions=())
     records: list[tuple[int | None, Any]] = []
     with OutputDecoder(None, value_format, registry, detect=True, timeout_s=60) as decoder:
-        reader.prepare, reader.on_replaced = decoder, decoder.forget
+        reader.prepare = decoder
+        reader.on_replaced = decoder.forget
         with reader:
             for batch in reader.batches():
                 records += [(each.offset(), json.loads(each.value() or b"")) for each in batch]
@@ -783,7 +795,8 @@ def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_
 
 
 def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) -> None:
-    blue, root = OriginMarker(colliding_payments(served)), OriginMarker(served.site.root)
+    blue = OriginMarker(colliding_payments(served))
+    root = OriginMarker(served.site.root)
     assert blue.added_headers("red-pay", PAYMENT, None, [])
     assert root.added_headers(f"{served.red}.pay", None, PAYMENT, [])
     assert not blue.added_headers("pay", None, PAYMENT, [])
@@ -794,7 +807,8 @@ def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> Non
     headers = OriginMarker(colliding_payments(served)).added_headers("red-pay", PAYMENT, PAYMENT, came_from("red-pay"))
     served.topic(served.blue, "dlq")
     decode = partial(SchemaDecoder(served.client(served.blue)).decode, headers=came_from("red-pay") + headers)
-    key, value = decode(PAYMENT, is_key=True, topic="dlq"), decode(PAYMENT[:5] + b"\2\4", topic="dlq")
+    key = decode(PAYMENT, is_key=True, topic="dlq")
+    value = decode(PAYMENT[:5] + b"\2\4", topic="dlq")
     assert key is not None
     assert value is not None
     assert (key.value, value.value) == (OF_RED, {"customer": 1, "cents": 2})
@@ -835,7 +849,8 @@ def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Serv
         import_payment(served.client(name), "pay-key", fields)
     share_payments(served)
     produce_form.send(served.connection(served.red), "pay", PAYMENT, json.dumps(OF_RED).encode(), [])
-    app, blue = App("json-copy"), served.connection(served.blue)
+    app = App("json-copy")
+    blue = served.connection(served.blue)
     app.stream("red-pay", value=Payment).to("out")
     StreamWorker(app.plan(), blue, ShutdownFlag(), once=True).run()
     copy = first_record(blue, "out")

@@ -54,7 +54,9 @@ def change_with_a_new_hash(log: Log, random: Random) -> None:
     """As somebody would who knows how it works, but does not make all lines after it anew."""
     lines, at = one(log, random)
     event = json.loads(lines[at])
-    sequence, _, data = int(event.pop("sequence")), event.pop("chain"), event["data"]
+    sequence = int(event.pop("sequence"))
+    _ = event.pop("chain")
+    data = event["data"]
     data["forged"] = True
     text = json.dumps(event, separators=(",", ":")).encode()
     lines[at], _ = chain_event(text, sequence, "0" * 64)

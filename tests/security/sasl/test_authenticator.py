@@ -11,7 +11,9 @@ from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 from moldau.security.sasl.authenticator import TOKENS_MAX, SaslResult, SaslServer, SaslServerAuthenticator, SaslState
 from moldau.security.sasl.plain import PlainSaslServer
 
-GOOD, OTHER, BAD = b"\0alice\0secret", b"\0bob\0other", b"\0alice\0wrong"
+GOOD = b"\0alice\0secret"
+OTHER = b"\0bob\0other"
+BAD = b"\0alice\0wrong"
 
 
 def dialogue() -> SaslServerAuthenticator:
@@ -94,7 +96,9 @@ def test_an_asynchronous_check_completes_or_fails_the_login() -> None:
         for early in (lambda: one.step(b""), lambda: one.handshake("S")):  # noqa: B023 - called at once
             with pytest.raises(IllegalSaslState):
                 early()
-        slow.user, slow.expires_ms, slow.by_token = "alice", 7, True
+        slow.user = "alice"
+        slow.expires_ms = 7
+        slow.by_token = True
         slow.answer.complete(answer)
         assert (one.state, heard) == (after, [answer])
         assert (one.user, one.expires_ms, one.by_token) == (

@@ -22,7 +22,8 @@ from moldau.security.sasl.scram import (
 from tests.support.scale import examples
 from tests.support.security.scram_client import final_message
 
-SHA256, SHA512 = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
+SHA256 = ScramMechanism.SCRAM_SHA_256
+SHA512 = ScramMechanism.SCRAM_SHA_512
 SECRET = b"of this broker"
 
 

@@ -10,7 +10,8 @@ from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissi
 from moldau.security.tenants.acls import TenantAclFilter, own_resource, stored_filter_name, stored_resource
 from moldau.security.tenants.tenant import Tenant
 
-RED, BLUE = Tenant(name="red"), Tenant(name="blue")
+RED = Tenant(name="red")
+BLUE = Tenant(name="blue")
 NAMES = ("*", "o", "orders", "red.", "red.orders", "blue.o", "kafka-cluster", "User:", "User:a", "User:ab", "User:*")
 RESOURCES = [each for each in AclResourceType if each > AclResourceType.ANY]
 PATTERNS = (PatternType.LITERAL, PatternType.PREFIXED)

@@ -11,8 +11,11 @@ from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclResou
 from moldau.security.tenants.authorizer import SHARED_OPERATIONS, TenantAuthorizer
 from moldau.security.tenants.tenant import Tenant
 
-TOPIC, GROUP, CLUSTER = AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.CLUSTER
-READ, WRITE = AclOperation.READ, AclOperation.WRITE
+TOPIC = AclResourceType.TOPIC
+GROUP = AclResourceType.GROUP
+CLUSTER = AclResourceType.CLUSTER
+READ = AclOperation.READ
+WRITE = AclOperation.WRITE
 ADMINS = frozenset({"User:admin", "Group:leads"})
 TENANTS = {
     "red": Tenant(name="red", admins=ADMINS),

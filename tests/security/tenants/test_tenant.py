@@ -9,14 +9,16 @@ from hypothesis import strategies as st
 from moldau.security.tenants.settings import tenant_from
 from moldau.security.tenants.tenant import Tenant, owner_of, tenant_name_problem, tenant_of_principal
 
-RED, REDDER = Tenant(name="red"), Tenant(name="red-er")
+RED = Tenant(name="red")
+REDDER = Tenant(name="red-er")
 TENANTS = {"red": RED, "red-er": REDDER}
 
 
 @given(st.text("red-./_:*", max_size=10))
 def test_a_stored_name_has_one_owner_and_maps_back(name: str) -> None:
     for tenant, other in ((RED, REDDER), (REDDER, RED)):
-        stored, principal = tenant.stored_topic(name), tenant.stored_principal(f"User:{name}")
+        stored = tenant.stored_topic(name)
+        principal = tenant.stored_principal(f"User:{name}")
         assert (tenant.own_topic(stored), other.own_topic(stored)) == (name, None)
         assert (tenant.own_principal(principal), other.own_principal(principal)) == (f"User:{name}", None)
         assert owner_of(TENANTS, stored) is tenant_of_principal(TENANTS, principal) is tenant

@@ -121,7 +121,8 @@ def test_all_types_come_back_and_the_schema_is_the_same_at_each_start(form: str)
         places={"a": Place("Oslo")},
         tree=Tree("a", [Tree("b", [Tree("c")])]),
     )
-    subject, ids = Subject(form), set()
+    subject = Subject(form)
+    ids = set()
     for value in (Everything(user_name="ann", at=AT), zeros):
         data = subject.write(value, **{"json.fail.invalid.schema": "true"})
         assert subject.read(data, Everything) == value
@@ -139,7 +140,8 @@ def test_plain_values_round_trip(form: str, value: Any) -> None:
 
 @each_format
 def test_a_type_may_be_renamed_and_its_fields_inserted_removed_and_reordered(form: str) -> None:
-    inner, renamed = defstruct("Inner", [("x", int)]), defstruct("Renamed", [("x", int), ("y", int, 3)])
+    inner = defstruct("Inner", [("x", int)])
+    renamed = defstruct("Renamed", [("x", int), ("y", int, 3)])
     first = defstruct("First", [("a", int), ("gone", str), ("inner", inner), ("kind", Literal["p"])])
     fields = [
         ("new", str, "n"),
@@ -150,7 +152,8 @@ def test_a_type_may_be_renamed_and_its_fields_inserted_removed_and_reordered(for
     ]
     second = defstruct("Second", fields, kw_only=True)
     subject = Subject(form)
-    old, before = subject.write(first(1, "g", inner(2), "p")), subject.latest
+    old = subject.write(first(1, "g", inner(2), "p"))
+    before = subject.latest
     new = subject.write(second(new="", kind="p", inner=renamed(2, 0), a=1))
     assert subject.latest.incompatibilities(before) == []
     assert subject.read(old, second) == second(kind="p", inner=renamed(2), a=1)
@@ -198,7 +201,8 @@ def _avro_time(logical: str) -> str:
 )
 @pytest.mark.parametrize("settings", [{}, LATEST])
 def test_an_int_is_milliseconds_in_any_timestamp(form: str, text: str, settings: dict[str, str]) -> None:
-    as_int, as_datetime = defstruct("I", [("at", int)]), defstruct("D", [("at", datetime)])
+    as_int = defstruct("I", [("at", int)])
+    as_datetime = defstruct("D", [("at", datetime)])
     subject = Subject(form, text)
     data = subject.write(as_int(AT_MS), **settings)
     assert subject.read(data, as_datetime).at == AT.replace(microsecond=678_000)
@@ -301,7 +305,8 @@ class Row(msgspec.Struct, omit_defaults=True):
 
 def test_the_json_of_connects_logical_types_is_read_and_written() -> None:
     subject = Subject("JSON", _connect_json_schema())
-    long, before_1970 = Decimal("9" * 28 + ".01"), datetime(1969, 12, 31, 23, 59, 59, 999_000, UTC)
+    long = Decimal("9" * 28 + ".01")
+    before_1970 = datetime(1969, 12, 31, 23, 59, 59, 999_000, UTC)
     parent = Row(Decimal("-0.01"))
     row = Row(
         Decimal("-26588.24"), [None, Decimal("1.00")], long, 0.5, before_1970, 7, date(1969, 12, 30), time(0, 0, 1)

@@ -59,7 +59,8 @@ def test_sketches_keep_their_error_and_distinct_counts_write_only_new_values():
         "about", n=s.approx_count_distinct("n"), x=s.approx_count_distinct("x"), p=s.approx_quantile("x", 0.9)
     )
     rows.aggregate("exact", n=s.count_distinct("n"))
-    driver, random_ = TestDriver(app), random.Random(1)
+    driver = TestDriver(app)
+    random_ = random.Random(1)
     numbers = [random_.lognormvariate(0, 3) - 1 for _ in range(9000)]
     for n, x in enumerate(numbers):
         driver.put("in", Row("a", x, n))

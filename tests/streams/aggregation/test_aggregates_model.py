@@ -82,7 +82,8 @@ def feed(driver, random_, count=60, *, disorder=0, idles=False):
     for offset in range(count):
         price = random_.choice([None, -1.5, 0.0, 1.0, 2.5, 4.0])
         at = 1000 + offset // 3 * 2 - random_.randint(0, disorder)
-        bid, partition = Bid(random_.randrange(3), random_.choice(["a", "ab", "a\0", "", "c"]), price, at), offset % 2
+        bid = Bid(random_.randrange(3), random_.choice(["a", "ab", "a\0", "", "c"]), price, at)
+        partition = offset % 2
         partition = random_.choice([partition, 1])
         driver.put("bids", bid, partition=partition)
         sent.append((at, partition, offset, bid))
@@ -127,7 +128,8 @@ def plain(value):
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
 @pytest.mark.parametrize("is_windowed", [False, *only_in_prove(True)])
 def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
-    random_, app = random.Random(seed), App("app")
+    random_ = random.Random(seed)
+    app = App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0).group_by("item")
     if is_windowed:
         emit = random_.choice(["close", "update", timedelta(seconds=1)])
@@ -173,7 +175,8 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
     expected = {}
     for n, lists in counts.items():
         rows = [(priced(each) or each)[-1] for each in lists]
-        known, users = prices(rows), len({each.who for each in rows})
+        known = prices(rows)
+        users = len({each.who for each in rows})
         expected[str(n)] = {
             "n": n,
             "pairs": len(rows),
@@ -196,7 +199,8 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=40))
 @pytest.mark.slow
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
-    random_, app = random.Random(seed), App("app")
+    random_ = random.Random(seed)
+    app = App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)
     windows = bids.group_by("item").window(s.tumbling(5 * MS), emit=["close", "update"][seed % 2])
     short = windows.aggregate("short", total=s.sum("price"))

@@ -43,7 +43,8 @@ class Reading(msgspec.Struct):
 
 
 def random_program(seed, extra):
-    dice, app = random.Random(seed), App("app")
+    dice = random.Random(seed)
+    app = App("app")
     grouped = app.stream("in", value=Reading, errors="skip").group_by("name")
     columns = dict(dice.sample(sorted(COLUMNS.items()), 4))
     if seed % 3 == 2:
@@ -68,9 +69,11 @@ def written(driver, topic):
 
 
 def random_run(seed, extra):
-    dice, app = random.Random(seed), random_program(seed, extra)
+    dice = random.Random(seed)
+    app = random_program(seed, extra)
     driver = TestDriver(app, partitions=2, now_ms=NOW, strict_clock=True)
-    times, dropped = [NOW - 1_000_000] * 2, Counter()
+    times = [NOW - 1_000_000] * 2
+    dropped = Counter()
     for _ in range(12):
         partition = dice.choice([0, 0, 1])
         for _ in range(dice.randrange(7)):

@@ -24,14 +24,17 @@ def test_a_window_closes_in_pieces_across_restarts(seed, extra, monkeypatch):
     monkeypatch.setattr(work_budget, "_TIGHT_ROWS", 4)
     monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 4)
     monkeypatch.setattr(table_windows, "_WHOLE_ROWS", 4)
-    dice, app, size = random.Random(seed), App("app"), 1 + seed % 2
+    dice = random.Random(seed)
+    app = App("app")
+    size = 1 + seed % 2
     window = s.hopping(size * SECOND, every=SECOND) if size > 1 else s.tumbling(SECOND)
     table = (
         app.stream("in", value=dict).group_by("name").window(window, 5 * SECOND).aggregate("t", n=s.count(), **extra)
     )
     table.to("out")
     table.group_all().window(s.tumbling(SECOND)).aggregate("sums", n=s.sum("n")).to("sums")
-    driver, expected = TestDriver(app, memory_bytes=dice.choice([0, 40_000]) if seed & 2 else 1 << 20), Counter()
+    driver = TestDriver(app, memory_bytes=dice.choice([0, 40_000]) if seed & 2 else 1 << 20)
+    expected = Counter()
 
     def put(name, second):
         driver.put("in", {"name": name}, at=1000 * second)
@@ -41,7 +44,8 @@ def test_a_window_closes_in_pieces_across_restarts(seed, extra, monkeypatch):
         for name in dice.sample(NAMES, 15):
             put(name, dice.choice([10, 11]))
         driver.run()
-    results, commit = [], StreamEngine.commit
+    results = []
+    commit = StreamEngine.commit
     is_revised = seed % 3 == 1
 
     def checked_commit(engine, now_ms):

@@ -125,7 +125,8 @@ def compare(seed: int) -> None:
     fields = [(name, kind | None if name in nullable and (fits or seed % 2) else kind) for name, kind in types.items()]
     reader = msgspec.defstruct("Reader", [*fields, ("added", *random.choice(DEFAULTS))])
 
-    schemas, values = {}, []
+    schemas = {}
+    values = []
     for number in (7, 10):  # 10 is a line feed
         order = random.sample(list(kinds), len(kinds))
         branches = {name: random.sample(["null", kinds[name].schema], 2) for name in sorted(nullable)}

@@ -26,7 +26,8 @@ def test_columns_behave_like_lists(size, has_numba, monkeypatch):
     dice = random.Random(size)
     lengths = np.array([dice.randrange(4) for _ in range(size)], np.int64)
     items = [dice.choice([None, b"", dice.randbytes(1), dice.randbytes(30)]) for _ in range(lengths.sum())]
-    column, numbers = binary([b"cut off", *items])[1:], np.arange(len(items)) - (1 << 40)
+    column = binary([b"cut off", *items])[1:]
+    numbers = np.arange(len(items)) - (1 << 40)
     lists = unpack(spans_of(column_of(pack(lengths, column, numbers))), 1)
     assert (list(lists.lengths), list(lists.items), list(lists.numbers[:, 0])) == (list(lengths), items, list(numbers))
     backwards = spans_of(column).taken(np.arange(len(items))[::-1])

@@ -108,12 +108,11 @@ def encoded(batch: ColumnBatch) -> list[bytes]:
 
 @pytest.mark.parametrize("seed", seed_range("encoded rows", test=2, prove=200))
 def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
-    rng, reader = random.Random(seed), EncodedRows("orders", ORDER)
+    rng = random.Random(seed)
+    reader = EncodedRows("orders", ORDER)
     result, combine = combined_type(ORDER, ORDER, "other_", right_optional=True)
-    left, right = (
-        reader.lazy(binary(orders(rng))),
-        reader.lazy(binary([rng.choice([row, None]) for row in orders(rng)])),
-    )
+    left = reader.lazy(binary(orders(rng)))
+    right = reader.lazy(binary([rng.choice([row, None]) for row in orders(rng)]))
     values = joined_values(left, right, (ORDER, ORDER), result, combine)
     stream = App("test").stream("in", value=result.type)
     step = stream.select(*rng.sample(list(result.schema), 9), cost=col("price") * 3, twice=col("rate") * 2)._step
@@ -179,7 +178,8 @@ def test_complete_rows_are_passed_on_as_they_are_and_decoded_once() -> None:
 
 
 def test_canonical_rows_do_not_depend_on_the_batch_size() -> None:
-    reader, rows = EncodedRows("orders", ORDER), pl.Series(orders(random.Random(0), undeclared=1))
+    reader = EncodedRows("orders", ORDER)
+    rows = pl.Series(orders(random.Random(0), undeclared=1))
     assert list(reader.canonical(rows)) == [*reader.canonical(rows[:9]), *reader.canonical(rows[9:])]
 
 

@@ -47,7 +47,10 @@ def result(expr: Expr) -> Any:
     return driver.read("out")[0].json()["result"]
 
 
-N, PRICE, AT, URL = col("n"), col("price"), col("at"), col("url")
+N = col("n")
+PRICE = col("price")
+AT = col("at")
+URL = col("url")
 SIZE = col("lines").list.get(-1).field("size")
 PRAGUE = "Europe/Prague"
 

@@ -14,7 +14,8 @@ def chunked_frame():
 
 @pytest.mark.parametrize("indexes", [[], [0, 1, 2, 3], [0, 1, 1, 3], [3, 0]])
 def test_rows_are_taken_by_index(indexes):
-    frame, indexes = chunked_frame(), np.array(indexes, np.int64)
+    frame = chunked_frame()
+    indexes = np.array(indexes, np.int64)
     assert take_rows(frame, indexes).equals(frame[indexes])
 
 

@@ -48,12 +48,14 @@ def test_groups_and_order_are_those_of_polars(seed: int) -> None:
 @pytest.mark.essential
 @pytest.mark.parametrize("seed", seed_range("groupings", test=15, prove=1000))
 def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(seed: int) -> None:
-    rng, numbers = random.Random(seed), np.random.default_rng(seed)
+    rng = random.Random(seed)
+    numbers = np.random.default_rng(seed)
     ranges = [[-1, 0, 1], [(1 << 63) - 2, (1 << 63) - 1], list(range(900))]
     frame = pl.DataFrame(
         pl.Series(str(at), rng.choices(rng.choice([*VALUES[:4], *ranges]), k=5000)) for at in range(rng.randint(1, 3))
     )[np.arange(5000) // rng.choice([1, 5, 700])][3 : rng.choice([100, 5000, 5000])]
-    values, groups = numbers.integers(-9, 9, frame.height), find_groups(frame)
+    values = numbers.integers(-9, 9, frame.height)
+    groups = find_groups(frame)
     members: dict[Any, list[int]] = {}
     for index, row in enumerate(frame.rows()):
         members.setdefault(row, []).append(index)
@@ -95,7 +97,8 @@ class Sale(msgspec.Struct):
 
 
 def results(seed: int) -> dict[str, list[Any]]:
-    app, second = App("sales"), timedelta(seconds=1)
+    app = App("sales")
+    second = timedelta(seconds=1)
     sales = app.stream("sales", value=Sale, timestamp="at", idle=None)
     simple = {"n": count(), "total": sum("price"), "low": min("price"), "high": max("price")}
     recent = sales.group_by("shop", "item").window(hopping(3 * second, every=second)).aggregate("recent", **simple)
@@ -108,10 +111,12 @@ def results(seed: int) -> dict[str, list[Any]]:
     per_window.aggregate("first", most=top(1, by="n", ties=True)).to("first")
     cheapest = {"sales": bottom(1, by="price", ties=True), "discounted": top(1, by="discount")}
     sales.group_all().window(tumbling(second)).aggregate("cheapest", **cheapest).to("cheapest")
-    rng, driver = random.Random(seed), TestDriver(app)
+    rng = random.Random(seed)
+    driver = TestDriver(app)
     for begin in range(0, 6000, 2000):
         for time in range(BEGIN_MS + begin, BEGIN_MS + begin + 2000):
-            item, discount = rng.choice(["tea", "a name that is not short"]), rng.choice([1, 2, None])
+            item = rng.choice(["tea", "a name that is not short"])
+            discount = rng.choice([1, 2, None])
             driver.put(
                 "sales", Sale(rng.randrange(20), item, rng.randint(-50, 50), discount, time - rng.randrange(300))
             )

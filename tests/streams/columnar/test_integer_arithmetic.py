@@ -29,7 +29,9 @@ def expression(rng, depth):
 
 @pytest.mark.slow
 def test_numpy_gives_the_result_of_polars_or_none():
-    rng, schema, compared = random.Random(1), value_type(Pair).schema, 0
+    rng = random.Random(1)
+    schema = value_type(Pair).schema
+    compared = 0
     for _ in range(1000):
         frame = pl.DataFrame([pl.Series(name, rng.choices([*NUMBERS, None], k=2), pl.Int64) for name in "ab"])
         expr = expression(rng, 3)

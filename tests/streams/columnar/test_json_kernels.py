@@ -43,7 +43,8 @@ def damaged(rng: random.Random, line: bytes) -> bytes:
 
 def rows(data: Any, begins: Any, sizes: Any, fields: Sequence[tuple[str, int]], flags: int) -> list[Any] | None:
     """The first field is required, and the others may be null."""
-    names, kinds = [name.encode() for name, _ in fields], np.asarray([kind for _, kind in fields])
+    names = [name.encode() for name, _ in fields]
+    kinds = np.asarray([kind for _, kind in fields])
     schema = np.frombuffer(b"".join(names), np.uint8), np.cumsum([0, *map(len, names)]), kernels.name_patterns(names)
     cells = [np.zeros((len(fields), len(begins)), dtype) for dtype in (np.int64, np.int64, np.bool_)]
     if kernels.project(data, begins, sizes, *schema, kinds, np.arange(len(fields)), 1, 0xFE | flags, *cells) < 0:
@@ -54,7 +55,9 @@ def rows(data: Any, begins: Any, sizes: Any, fields: Sequence[tuple[str, int]], 
 
 @pytest.mark.slow
 def test_a_predicted_object_is_read_and_rejected_as_it_is_alone() -> None:
-    rng, buffer, accepted = random.Random(1), guarded_buffer(1 << 16), 0
+    rng = random.Random(1)
+    buffer = guarded_buffer(1 << 16)
+    accepted = 0
     cases = amount("predicted objects", test=2_000, prove=100_000)
     for case in range(cases):
         fields = [(name, rng.choice(KINDS)) for name in rng.sample(NAMES, rng.randint(1, 4))]
@@ -63,9 +66,11 @@ def test_a_predicted_object_is_read_and_rejected_as_it_is_alone() -> None:
         if rng.random() < 0.7:
             lines[-1] = damaged(rng, lines[-1])
         text = b"\n".join([*lines, b"1" * rng.choice([0, 200])])
-        data, sizes = buffer[-len(text) :], np.asarray(list(map(len, lines)))
+        data = buffer[-len(text) :]
+        sizes = np.asarray(list(map(len, lines)))
         data[:] = np.frombuffer(text, np.uint8)
-        begins, flags = np.cumsum(sizes + 1) - sizes - 1, rng.choice([0, 0, kernels.CHECKS_CASE, kernels.IS_CLOSED])
+        begins = np.cumsum(sizes + 1) - sizes - 1
+        flags = rng.choice([0, 0, kernels.CHECKS_CASE, kernels.IS_CLOSED])
         alone = [rows(data, begins[at : at + 1], sizes[at : at + 1], fields, flags) for at in range(len(lines))]
         expected = None if None in alone else [row for (row,) in alone]
         assert rows(data, begins, sizes, fields, flags) == expected, lines

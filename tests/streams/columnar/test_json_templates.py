@@ -51,7 +51,8 @@ def test_the_kernel_converts_values_like_python(seed: int) -> None:
     for sql, column in COLUMNS:
         rows = SqlRows("Row", {"a": DuckDBPyType(sql)})
         wanted = rows.captured_types()["a"]
-        rule, convert = cell_rule(column, wanted), conversion(column, wanted)
+        rule = cell_rule(column, wanted)
+        convert = conversion(column, wanted)
         plain, typed = (
             matches.objects({"a": Output(("a",), own)})[0].to_list() for own in (rule, rows.narrowed("a", rule))
         )

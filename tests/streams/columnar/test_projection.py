@@ -138,7 +138,8 @@ def test_plain_json_objects_are_projected(line: bytes) -> None:
 
 def test_a_value_that_cannot_be_projected_pauses_the_projection() -> None:
     found = projection()
-    strange, good = b'{"user" :"a","at":1,"share":1.5,"known":true}\n', GOOD + b"\n"
+    strange = b'{"user" :"a","at":1,"share":1.5,"known":true}\n'
+    good = GOOD + b"\n"
     assert [found.read(spans(lines.rstrip())) is None for lines in (strange, good, good)] == [True, True, False]
 
 
@@ -288,7 +289,9 @@ class Note(msgspec.Struct):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> None:
-    rng, found, taken = random.Random(seed), projection_of(root_with_sink(Note)), 0
+    rng = random.Random(seed)
+    found = projection_of(root_with_sink(Note))
+    taken = 0
     assert found is not None
     edges = b"\x7f\x80\x8f\x90\x9f\xa0\xbf\xc1\xc2\xdf\xe0\xed\xef\xf0\xf4\xf5"
     for _ in range(600):
@@ -311,13 +314,15 @@ def root_with_sink(value: Any) -> Step:
 
 
 def test_a_processor_gets_the_values_that_were_not_decoded_before_the_repartition() -> None:
-    app, seen = App("test"), []
+    app = App("test")
+    seen = []
     source = app.stream("in", value=Note)
     source.filter(col("number") % 3 > 0).group_by(rest=col("number") % 2).process(
         "see", lambda note, _: seen.append(note)
     )
     assert needed_fields(source._step) == ["number"]
-    driver, notes = TestDriver(app), [Note(number, f'"é{number}') for number in range(3000)]
+    driver = TestDriver(app)
+    notes = [Note(number, f'"é{number}') for number in range(3000)]
     for note in notes:
         driver.put("in", note)
     driver.run()

@@ -30,7 +30,8 @@ RECORDS = st.lists(
 
 
 def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "none") -> FetchedPartition:
-    offset, built = 5, []
+    offset = 5
+    built = []
     for records in batches:
         placed = []
         for record in records:

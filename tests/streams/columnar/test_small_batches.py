@@ -115,7 +115,8 @@ def test_emitted_changes(dice, kind):
         emitted.append((frame.select(KEY, TIME, CHANGE).rows(), frames.cells(frame, HEADERS, None), values()))
 
     (prefix,) = metadata_prefixes(pl.DataFrame({TIME: [1]}), ["*"])
-    rows, last_time = [None, b"null", b"1", b"2", prefix + b"1"], dice.randrange(2)
+    rows = [None, b"null", b"1", b"2", prefix + b"1"]
+    last_time = dice.randrange(2)
     changes = [
         (b"%d" % key, dice.randint(0, last_time), *dice.choices(rows, k=2), dice.choice([None, b"headers"]))
         for key in range(20)

@@ -95,7 +95,9 @@ def random_object(dice):
 def test_projected_columns_equal_the_decoded_fields(value, columns, seed):
     source = App("test").stream("in", value=value)
     source.group_by(**{f"key_{at}": column for at, column in enumerate(columns)}).aggregate("groups", n=count())
-    root, dice, projected = source._step, Random(seed), 0
+    root = source._step
+    dice = Random(seed)
+    projected = 0
     for _ in range(300):
         line = random_object(dice)
         if read := projection_of(root).read(spans(line)):
@@ -131,7 +133,8 @@ def windowed_sums():
 
 
 def test_dicts_give_the_same_windows_and_still_get_the_warning_of_a_typo(monkeypatch, caplog):
-    read, results = DictProjection.read, []
+    read = DictProjection.read
+    results = []
     monkeypatch.setattr(DictProjection, "read", lambda *given: results.append(read(*given)) or results[-1])
     projected = windowed_sums()
     assert projected

@@ -115,7 +115,8 @@ class SimulatedProcess:
             if self.positions[place] == end and engine.ready(*place):
                 engine.wait(*place, now_ms)
         engine.commit(now_ms)
-        writes, self._uncommitted = self._uncommitted, []
+        writes = self._uncommitted
+        self._uncommitted = []
         for topic, record, written in writes:
             offset = self._topics.append(topic, record)
             if written is not None:
@@ -140,7 +141,8 @@ class SimulatedProcess:
         """Return the next records of a partition that the engine is ready for, and advance its position."""
         if place not in self.positions or not self.engine.ready(*place):
             return {}
-        start, stop = self.positions[place], len(self._topics.logs[place])
+        start = self.positions[place]
+        stop = len(self._topics.logs[place])
         tables = self.engine.join_tables
         if start == stop or not tables.have_rows(*place, self._topics.ends(tables.awaited(*place))):
             return {}

@@ -12,7 +12,8 @@ from moldau.streams.runtime.status import described
 
 def program() -> App:
     app = App("shop")
-    left, right = app.stream("a", value=str), app.stream("b", value=str)
+    left = app.stream("a", value=str)
+    right = app.stream("b", value=str)
     left.filter(col("value") > '"').merge(right, name="both").to("c")
     return app
 

@@ -32,7 +32,9 @@ def diff(driver, app):
 
 def rebuild_beside(driver, app, checkpoints=None):
     """Start a rebuild while the program runs. Kill it after some checkpoints, or else when it waits to take over."""
-    save, rebuild, numbers = MemoryStorage.replace_records, ProgramEditor._rebuild, count(1)
+    save = MemoryStorage.replace_records
+    rebuild = ProgramEditor._rebuild
+    numbers = count(1)
 
     def save_and_count(*arguments):
         save(*arguments)

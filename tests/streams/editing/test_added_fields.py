@@ -102,7 +102,8 @@ def test_a_field_that_comes_with_the_upgrade_is_read_again() -> None:
     ],
 )
 def test_only_a_used_field_stops_when_it_is_added_or_removed(steps, is_used) -> None:
-    narrow, wide = banks(Narrow, steps), banks(Wide, steps)
+    narrow = banks(Narrow, steps)
+    wide = banks(Wide, steps)
     added = stops(narrow, wide)
     assert (bool(added), "step 'rows'" in added, bool(stops(wide, narrow))) == (is_used,) * 3
 

@@ -213,7 +213,8 @@ def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) ->
 
 @pytest.mark.parametrize("partitions", [2, *only_in_prove(1)])
 def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, partitions) -> None:
-    producer, app = cluster.connection.producer({}), App("test")
+    producer = cluster.connection.producer({})
+    app = App("test")
     for partition in 0, 1:
         producer.produce("in", "{}", "same", partition)
     assert producer.flush(30) == 0

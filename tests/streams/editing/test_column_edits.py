@@ -19,7 +19,9 @@ from tests.streams.editing.test_edits import START, totals
 from tests.streams.editing.test_renames import as_released
 
 HOUR = timedelta(hours=1)
-N, CENTS, KINDS = s.count(), s.sum("cents"), s.count_distinct("cents")
+N = s.count()
+CENTS = s.sum("cents")
+KINDS = s.count_distinct("cents")
 slow = pytest.mark.slow
 
 
@@ -46,7 +48,8 @@ engines = pytest.mark.parametrize(
 
 
 def sales(engine="partial", then=lambda table: table, emit="update", source=App.stream, **columns) -> App:
-    app, (window, fixed) = App("test"), ENGINES[engine]
+    app = App("test")
+    window, fixed = ENGINES[engine]
     grouped = source(app, "in", value=Sale).group_by("shop")
     grouped = grouped if window is None else grouped.window(window, emit=emit)
     then(grouped.aggregate("totals", **columns, **fixed)).to("out")
@@ -150,7 +153,8 @@ def test_a_sum_of_floats_stays_exact() -> None:
 
 
 def test_the_first_release_has_not_recorded_the_type_of_a_removed_sum() -> None:
-    app, edited = sales(cents=CENTS, avg=s.mean("cents")), sales(avg=s.mean("cents"))
+    app = sales(cents=CENTS, avg=s.mean("cents"))
+    edited = sales(avg=s.mean("cents"))
     as_first_release(driver := started(app))
     with pytest.raises(StateMismatch, match="start the unedited program once"):
         driver.restart(edited, keep_state=True)
@@ -234,7 +238,8 @@ def test_a_table_output_that_would_lack_a_name_or_keep_other_rows_stops_the_prog
 
 
 def test_the_loss_is_named_and_a_step_that_rejects_its_state_keeps_its_layout() -> None:
-    driver, editor = started(sales(n=N)), ProgramEditor(sales(cents=CENTS, n=N).plan())
+    driver = started(sales(n=N))
+    editor = ProgramEditor(sales(cents=CENTS, n=N).plan())
     storage = MemoryStorage(1, driver._log, None, None, {}, set(), ProgramEditor(driver._plan).manifest, ())
     comparison = editor.compare(storage)
     assert [difference.loss for difference in comparison.stages.values()] == ["column cents counts only future records"]

@@ -24,7 +24,8 @@ from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.storage import TopicExtent
 
-START, MINUTE = 1_700_000_400_000, 60_000
+START = 1_700_000_400_000
+MINUTE = 60_000
 
 
 class Account(msgspec.Struct):
@@ -329,7 +330,8 @@ def test_a_field_that_is_added_to_a_table_stops_its_stored_rows(changes) -> None
     def stored(value) -> App:
         return program(lambda app: app.table("in", value=value, name="rows", changes=changes))
 
-    driver, edited = started(stored(Bank)), stored(Account)
+    driver = started(stored(Bank))
+    edited = stored(Account)
     with pytest.raises(StateMismatch, match="step 'rows'"):
         driver.restart(edited)
     driver.restart(edited, rebuild=True)
@@ -438,7 +440,8 @@ def test_a_rebuild_shows_the_errors_of_skipped_records(caplog) -> None:
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_old_spellings_of_keys_are_deleted_first_or_warned_about(partitions: int, caplog) -> None:
     def by_cents(kind: type) -> App:
-        app, row = App("test"), msgspec.defstruct("Row", [("cents", kind)])
+        app = App("test")
+        row = msgspec.defstruct("Row", [("cents", kind)])
         app.stream("in", value=row).group_by("cents").aggregate("counts", n=count()).to("out")
         return app
 

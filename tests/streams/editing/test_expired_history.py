@@ -138,7 +138,8 @@ def test_a_table_cannot_keep_rows_that_lack_a_field_without_a_default():
     class WithFee(Account):
         fee: int
 
-    driver, app = started(large(0), partitions=1), App("test")
+    driver = started(large(0), partitions=1)
+    app = App("test")
     app.table("in", value=WithFee).to("rows")
     with pytest.raises(StateMismatch, match="give it a default"):
         driver.restart(app, keep_state=True)
@@ -275,7 +276,8 @@ def test_edits_are_still_detected_after_a_step_has_rejected_a_stored_value():
 
 
 def test_a_rebuild_warns_of_a_new_table_whose_rows_have_expired():
-    driver, app = started(large(0), partitions=1), App("test")
+    driver = started(large(0), partitions=1)
+    app = App("test")
     driver.put("banks", Account("x", 1), key="x")
     app.table("in", value=Account).join(app.table("banks", value=Account), on="bank", prefix="b_").to("out")
     assert "new table banks" not in " ".join(diff(driver, app).notes)

@@ -23,7 +23,8 @@ HOUR = timedelta(hours=1)
 
 def sample() -> Manifest:
     app = App("sample")
-    accounts, moves = app.table("accounts", value=Account), app.stream("moves", value=Account)
+    accounts = app.table("accounts", value=Account)
+    moves = app.stream("moves", value=Account)
     captured = app.table("captured", value=Account, changes="debezium")
     large, _ = accounts.map(lambda account: account, value=Account).branch(col("cents") > 100)
     large.join(captured, on="bank", prefix="b_").group_by("bank").aggregate("totals", cents=sum("cents")).to("totals")
@@ -44,7 +45,8 @@ def test_an_unchanged_program_keeps_its_fingerprints() -> None:
 
 
 def test_the_written_time_is_stored_beside_its_frontier() -> None:
-    app, sample = App("test"), ";,>0=90i,>1f=60,<1f=121"
+    app = App("test")
+    sample = ";,>0=90i,>1f=60,<1f=121"
     app.stream("in").to("out")
     frontiers = {"0": Frontier(90, idle=True), "1f": Frontier(60, written=121)}
     assert task_progress(7, sample).frontiers == frontiers

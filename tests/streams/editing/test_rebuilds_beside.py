@@ -14,7 +14,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("checkpoints", [2, None])
 def test_a_killed_rebuild_reads_no_record_twice(checkpoints, monkeypatch):
-    fed, feed = [], Replay._feed
+    fed = []
+    feed = Replay._feed
 
     def counting(replay, place, records, end):
         fed.extend(records.keys if place[0] == "in" else ())

@@ -78,7 +78,8 @@ def test_neither_a_copy_nor_an_edited_step_takes_the_state() -> None:
 
 def test_a_step_that_waits_for_final_results_is_renamed_with_its_reader() -> None:
     def editor(name: str) -> ProgramEditor:
-        app, minute = App("test"), timedelta(minutes=1)
+        app = App("test")
+        minute = timedelta(minutes=1)
         windows = app.stream("in", value=Account).group_by("bank").window(tumbling(minute)).aggregate("w", n=count())
         windows.group_by("bank").window(session(minute)).aggregate(name, n=count()).to("out")
         return ProgramEditor(app.plan())
@@ -90,7 +91,8 @@ def test_a_step_that_waits_for_final_results_is_renamed_with_its_reader() -> Non
 def test_default_names_follow_also_in_the_manifest_of_an_earlier_release() -> None:
     def editor(name: str) -> ProgramEditor:
         app = App("test")
-        moves, banks = app.stream("in", value=Account), app.table("banks", value=Account)
+        moves = app.stream("in", value=Account)
+        banks = app.table("banks", value=Account)
         sums = moves.group_by("bank").aggregate(name, n=count())
         sums.join(banks, on="bank", prefix="b_").group_all().aggregate("all", n=count()).to("out")
         moves.join(sums, prefix="s_").to("looked-up")
@@ -98,7 +100,8 @@ def test_default_names_follow_also_in_the_manifest_of_an_earlier_release() -> No
         joined.group_by_key().aggregate("by-key", n=count())
         return ProgramEditor(app.plan())
 
-    stored, renamed = as_released(editor("old").manifest), editor("new")
+    stored = as_released(editor("old").manifest)
+    renamed = editor("new")
     for _ in range(2):
         comparison = compared(renamed, stored)
         assert (comparison.stages, comparison.outputs) == ({}, {})

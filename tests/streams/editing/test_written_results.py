@@ -10,7 +10,8 @@ from tests.streams.editing.test_edits import MINUTE, START, Account, started, wi
 
 pytestmark = pytest.mark.slow
 
-ONE_MINUTE, HOUR = timedelta(minutes=1), timedelta(hours=1)
+ONE_MINUTE = timedelta(minutes=1)
+HOUR = timedelta(hours=1)
 
 
 @pytest.fixture(params=["stopped", "beside"])

@@ -16,7 +16,8 @@ from moldau.streams import App, TestDriver, col, count, max, mean, min, sum, tum
 from moldau.streams.engine.engine import StreamEngine
 from tests.support.scale import examples
 
-SIZE, GRACE = 10, 5
+SIZE = 10
+GRACE = 5
 PAGES = ["/a", "/b", "ü"]
 PARTITIONS = len(PAGES)
 BEGIN = 1_000_000
@@ -133,7 +134,8 @@ def fold(sizes: list[int]) -> tuple[int, int, int]:
 
 def test_operators_handle_few_rows_in_a_commit_while_memory_is_tight(monkeypatch):
     monkeypatch.setattr("moldau.streams.execution.work_budget._TIGHT_ROWS", 10)
-    commit, calls = StreamEngine.commit, []
+    commit = StreamEngine.commit
+    calls = []
 
     def counted(engine, now_ms):
         calls.append(0)

@@ -44,16 +44,22 @@ def results(driver):
 def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(seed):
     random_ = random.Random(seed)
     size, every = random_.choice([(30, 10), (25, 10), (10, 10), (12, 3)])
-    grace, idles, emit = random_.choice([0, 7]), seed % 2 == 1, ["close", "update", ms(20)][seed % 3]
+    grace = random_.choice([0, 7])
+    idles = seed % 2 == 1
+    emit = ["close", "update", ms(20)][seed % 3]
     source = {"idle": ms(10) if idles else None}
     app, table = counting(hopping(ms(size), every=ms(every)), grace=ms(grace), emit=emit, source=source)
     table.late.to("late")
     if is_regrouped := seed % 3 < 2:
         table.group_by("item", "window_start").aggregate("again", n=sum("n")).to("again")
     driver = TestDriver(app, partitions=2, now_ms=NOW)
-    expected, late, times = Counter(), [], [0, 0]
+    expected = Counter()
+    late = []
+    times = [0, 0]
     for step in range(40):
-        partition, item, at = random_.randrange(2), random_.choice("abc"), max(0, step * 3 - random_.randrange(45))
+        partition = random_.randrange(2)
+        item = random_.choice("abc")
+        at = max(0, step * 3 - random_.randrange(45))
         times[partition] = max(times[partition], at)
         starts = [each for each in range(-60, 200, every) if each <= at < each + size]
         starts = [each for each in starts if each + size + grace > times[partition]]
@@ -69,7 +75,8 @@ def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(s
         driver.send("bids", Bid(None, 1000), partition=partition)
     found = {}
     for record in driver.read("out"):
-        row, headers = record.json(), dict(record.headers)
+        row = record.json()
+        headers = dict(record.headers)
         key = row["item"], row["window_start"]
         assert row["window_end"] == row["window_start"] + size
         assert (key in found) <= ("moldau.revision" in headers) <= idles
@@ -136,7 +143,8 @@ def test_a_reduce_merges_panes_in_order_and_a_result_fails_alone():
 @pytest.mark.slow
 def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
     app, _ = counting(hopping(ms(20), every=ms(10)))
-    driver, items = TestDriver(app, partitions=2), ["", "x" * 600_000, *map(str, range(300))]
+    driver = TestDriver(app, partitions=2)
+    items = ["", "x" * 600_000, *map(str, range(300))]
     for item in items:
         driver.put("bids", Bid(item, 15))
     driver.run()
@@ -185,7 +193,8 @@ def utc(text):
 )
 def test_calendar_windows_follow_the_local_clock(unit, zone, time, start, hours):
     app, _ = counting(calendar(unit, zone))
-    driver, end = TestDriver(app), utc(start) + hours * 3_600_000
+    driver = TestDriver(app)
+    end = utc(start) + hours * 3_600_000
     for at in (utc(start) - 1, utc(start), utc(time), end - 1, end):
         driver.put("bids", Bid("a", at))
     driver.run()
@@ -213,7 +222,8 @@ def test_processing_time_ignores_timestamps_and_a_clock_that_goes_back():
 
 def test_early_results_are_marked_and_not_dated_ahead_of_the_clock():
     app, _ = counting(calendar("day"), emit="update")
-    driver, start = TestDriver(app, now_ms=NOW), NOW - NOW % 86_400_000
+    driver = TestDriver(app, now_ms=NOW)
+    start = NOW - NOW % 86_400_000
     driver.send("bids", Bid("a", NOW))
     driver.send("bids", Bid("a", NOW))
     driver.advance(timedelta(days=1))

@@ -23,7 +23,8 @@ class Customer(msgspec.Struct):
 
 def shop(*, with_all_operators=False):
     app = App("shop")
-    orders, customers = app.table("orders", value=Order), app.table("customers", value=Customer)
+    orders = app.table("orders", value=Order)
+    customers = app.table("customers", value=Customer)
     placed = orders.join(customers, on="customer")
     placed.group_by("region").aggregate("regions", cents=sum("cents"), most=max("cents")).to("regions")
     if with_all_operators:
@@ -46,7 +47,9 @@ def test_one_commit_takes_a_change_to_the_output_without_repartition_topics():
 
 
 def test_an_operator_runs_once_for_all_partitions_and_not_without_input(monkeypatch):
-    driver, runs, advance = TestDriver(shop(), partitions=4), Counter(), LatestRows.advance
+    driver = TestDriver(shop(), partitions=4)
+    runs = Counter()
+    advance = LatestRows.advance
     driver.run()
 
     def counted(operator, *arguments):
@@ -79,7 +82,8 @@ def test_rows_do_not_overtake_those_in_a_repartition_topic():
 def test_one_run_for_all_partitions_leaves_each_partition_as_its_own_run_would(seed, monkeypatch):
     def contents(combined_rows):
         monkeypatch.setattr(operator_stage, "COMBINED_ROWS", combined_rows)
-        driver, dice = TestDriver(shop(with_all_operators=True), partitions=3), random.Random(seed)
+        driver = TestDriver(shop(with_all_operators=True), partitions=3)
+        dice = random.Random(seed)
         names = ["ann", "b\0b", "cy\0", "", "d#1"]
         for _ in range(6):
             driver.run()

@@ -60,7 +60,9 @@ def as_of(versions, at):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("join_seeds", test=4, prove=300))
 def test_a_table_join_equals_a_lookup_in_all_row_versions(seed):
-    random_, kind, is_field = random.Random(seed), ["copied", "in place", "global"][seed % 3], seed % 2
+    random_ = random.Random(seed)
+    kind = ["copied", "in place", "global"][seed % 3]
+    is_field = seed % 2
     app = pricing(kind, timestamp="since" if is_field else None)
     driver = TestDriver(app, partitions=2, memory_bytes=0 if seed % 6 == 3 else 1 << 30)
     versions = {item: {} for item in "abc"}

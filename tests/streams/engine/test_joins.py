@@ -135,7 +135,8 @@ def test_a_topic_can_be_joined_with_itself_as_a_table() -> None:
 
 def test_clashing_field_names_need_a_prefix() -> None:
     app = App("test")
-    views, people = app.stream("views", value=View), app.table("people", value=View)
+    views = app.stream("views", value=View)
+    people = app.table("people", value=View)
     with pytest.raises(ValueError, match="both sides have a field page, user: set prefix="):
         views.join(people, on="user")
     views.join(people, on="user", prefix="their_").to("joined")

@@ -70,7 +70,8 @@ def test_a_key_that_its_format_cannot_hold_is_rejected(key_format: str, key: str
 @pytest.mark.parametrize("is_guid", [True, False])
 @pytest.mark.parametrize("form", REGISTRY_FORMATS)
 def test_schema_ids_may_be_in_headers(form: str, is_guid: bool) -> None:
-    app, options = App("a"), {"format": form, "key_format": form}
+    app = App("a")
+    options = {"format": form, "key_format": form}
     app.stream("in", value=Trip).to("prefixed", key_type=int, **options)
     app.stream("trips", value=Trip, **options).join(app.table("last", value=Trip, **options), prefix="last_").to("out")
     driver = TestDriver(app)
@@ -134,7 +135,8 @@ def test_a_key_in_another_spelling_needs_its_type(key, field, options, caplog) -
 
 
 def test_each_part_of_a_key_has_a_type(caplog) -> None:
-    key, fields = '{"code":"ab  ","size":2,"at":"2026-03-01T12:00:00"}', ("ab", Decimal(2), NOON)
+    key = '{"code":"ab  ","size":2,"at":"2026-03-01T12:00:00"}'
+    fields = ("ab", Decimal(2), NOON)
     assert matches(key, fields, changes="debezium", key_type=(str, Decimal, datetime)) == 1
     assert matches('{"id":7,"code":"ab  "}', (7, "ab"), changes="debezium") == 0
     assert "key_type=str" in caplog.text

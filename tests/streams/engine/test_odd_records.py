@@ -13,8 +13,10 @@ from moldau.streams import App, Stream, TestDriver, col, count, count_distinct, 
 
 HOUR = timedelta(hours=1)
 UNTIL = col("until")
-FIRST, LAST = b'{"until": "0001-01-01T00:00:00Z"}', b'{"until": "9999-12-31T23:59:59Z"}'
-YEAR_0, YEAR_10000 = FIRST.replace(b"Z", b"+01:00"), LAST.replace(b"Z", b"-05:00")
+FIRST = b'{"until": "0001-01-01T00:00:00Z"}'
+LAST = b'{"until": "9999-12-31T23:59:59Z"}'
+YEAR_0 = FIRST.replace(b"Z", b"+01:00")
+YEAR_10000 = LAST.replace(b"Z", b"-05:00")
 
 
 class Contract(msgspec.Struct):

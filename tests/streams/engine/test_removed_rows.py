@@ -77,7 +77,9 @@ def test_a_value_that_cannot_be_encoded_deletes_the_earlier_one():
 
 
 def test_old_values_repeat_no_side_effects():
-    app, peeked, mapped = App("test"), [], []
+    app = App("test")
+    peeked = []
+    mapped = []
     table = totals(app).peek(lambda row: peeked.append(row.cents)).filter(col("cents") > 0)
     table.map(lambda row: mapped.append(row.cents) or row, value=Booking).to("out")
     book(app, 5, 1, -10)

@@ -35,7 +35,8 @@ def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:
 
 
 def test_with_once_only_a_rebalance_repeats_the_stream_time() -> None:
-    clock, written = EngineClock(once=True), []
+    clock = EngineClock(once=True)
+    written = []
     app = App("app")
     app.stream("words", value=str).group_by("value").window(SECONDS.window).aggregate("counts", n=count())
     plan = app.plan()

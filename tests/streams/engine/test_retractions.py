@@ -111,7 +111,8 @@ def total(driver: TestDriver, name: str = "total") -> tuple[int, int]:
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("seed", seed_range("impure_function_seeds", test=1, prove=40))
 def test_a_total_has_the_latest_results_of_impure_functions(source: str, seed: int) -> None:
-    random, dice = Random(f"{source} {seed}"), Dice(seed)
+    random = Random(f"{source} {seed}")
+    dice = Dice(seed)
     names = random.sample(sorted(STEPS), 2)
     results: dict[str, list[int]] = {}
 
@@ -160,7 +161,8 @@ def test_a_total_has_the_latest_results_of_impure_functions(source: str, seed: i
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [*STEPS, "sql"])
 def test_nothing_is_left_of_deleted_rows(step: str) -> None:
-    app, dice = App("shop"), Dice(1)
+    app = App("shop")
+    dice = Dice(1)
     if step == "sql":
         query = "SELECT id, price(cents) AS cents FROM t WHERE price(cents) > cents"
         rows = app.sql(query, tables={"t": table(app)}, functions={"price": dice.price})
@@ -295,7 +297,8 @@ def test_fields_and_values_are_restored_exactly() -> None:
 
 
 def test_a_lookup_loses_a_row_that_the_filter_now_rejects() -> None:
-    app, allowed = App("shop"), {"a"}
+    app = App("shop")
+    allowed = {"a"}
     stream(app, "orders").join(table(app).filter(lambda row: row.id in allowed), on="id", prefix="r_").to("out")
     driver = TestDriver(app, now_ms=START)
     driver.send("rows", Row("a", 1), key="a", at=START)

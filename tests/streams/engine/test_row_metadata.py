@@ -27,7 +27,8 @@ def key_by_team(record):
 
 # Key, age and team. In the end, 1 is in b since 400, and 2 in a since 500.
 CHANGES = [(1, 1, "a"), (2, 1, "c"), (3, 1, "a"), (1, 2, "b"), (2, 1, "a"), (3, None, None)]
-TEAM, SINCE = header("team"), record_timestamp()
+TEAM = header("team")
+SINCE = record_timestamp()
 STEPS = {
     "filter": (lambda rows: rows.filter(TEAM == "a"), {"2": 1}),
     "branch": (lambda rows: rows.branch(SINCE > 450)[1], {"1": 2}),
@@ -139,7 +140,8 @@ def test_the_stored_format_stays_the_same():
 
 
 def test_a_rebuild_finds_the_metadata_of_earlier_rows():
-    earlier, edited = App("test"), App("test")
+    earlier = App("test")
+    edited = App("test")
     earlier.table("users", value=User).to("out")
     edited.table("users", value=User).filter(TEAM == "a").to("out")
     driver = changed(earlier)

@@ -28,7 +28,8 @@ class SpyNode(OperatorNode):
 
 class Spy:
     def __init__(self, node, context):
-        self.seen, self.context = node.seen, context
+        self.seen = node.seen
+        self.context = context
 
     def add(self, sender, frame):
         for row, value in zip(frame.iter_rows(named=True), self.context.values(0, frame), strict=True):

@@ -35,7 +35,9 @@ class _StreamOutput:
 
 class Checker:
     def __init__(self, scenario: Scenario, runner: Runner) -> None:
-        self._scenario, self._runner, self._program = scenario, runner, scenario.program
+        self._scenario = scenario
+        self._runner = runner
+        self._program = scenario.program
         self._records: list[Record] = []
         self._tables = defaultdict[str, dict[Any, Any]](dict)
         self._streams = defaultdict[str, _StreamOutput](_StreamOutput)
@@ -68,7 +70,8 @@ class Checker:
         return self._edits
 
     def _deploy(self, edit: Edit) -> None:
-        old, outcome = edit.old, self._runner.deploy(edit)
+        old = edit.old
+        outcome = self._runner.deploy(edit)
         self._edits.append((edit, outcome))
         if outcome in (Outcome.STOPPED, Outcome.DECLINED):
             assert edit.may_stop, f"{outcome}, although the inputs have their history"
@@ -85,7 +88,8 @@ class Checker:
             self._compare()
 
     def _change_stream(self, topic: str, old: Program, rows: Relation) -> None:
-        output, old_rows = self._streams[topic], old.topics[topic]
+        output = self._streams[topic]
+        old_rows = old.topics[topic]
         closed_until = self._drained_until if rows.is_immediate and old_rows.is_immediate else self._closed_until
         if any(f"'{name}'" in rows.sql and f'"{name}"' not in old.text for name in STREAM_TOPICS):
             closed_until = -1  # a new input is read from its beginning

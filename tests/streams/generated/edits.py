@@ -62,7 +62,8 @@ class Edit:
 
     def _changes(self, variable: str) -> set[str]:
         """Return what differs in a step and in the steps before it."""
-        old, new = self.old.by_variable.get(variable), self.new.by_variable[variable]
+        old = self.old.by_variable.get(variable)
+        new = self.new.by_variable[variable]
         if old is None or old.inputs != new.inputs:
             return {"logic"}
         changes = {change for earlier in new.inputs for change in self._changes(earlier)}

@@ -15,7 +15,9 @@ from typing import Any, NamedTuple
 
 from tests.streams.generated.definitions import SILENCE_MS
 
-STREAM_TOPICS, TABLE_TOPICS, CAPTURED_TOPIC = ("clicks", "views"), ("users", "shops", "captured"), "captured"
+STREAM_TOPICS = ("clicks", "views")
+TABLE_TOPICS = ("users", "shops", "captured")
+CAPTURED_TOPIC = "captured"
 INSTANTS = "INSTANTS"
 GRACE_S = 6  # no record is further out of order
 
@@ -201,7 +203,8 @@ def call_async(name: str, a: Relation, method: str, number: int) -> Relation:
         arguments = f"asynchronous(lambda row: Row(row.g, (row.v or 0) + {number})), value=Row"
         sql = f"select * replace (coalesce(v, 0) + {number} as v) from {a.sql}"
     else:
-        arguments, sql = f"asynchronous(lambda row: (row.v or 0) > {number})", f"from {a.sql} where v > {number}"
+        arguments = f"asynchronous(lambda row: (row.v or 0) > {number})"
+        sql = f"from {a.sql} where v > {number}"
     return a.then(f'.{method}({arguments}, name="{name}")', sql, is_ordered=False, is_immediate=False)
 
 
@@ -342,7 +345,8 @@ def join_streams(name: str, a: Relation, b: Relation, on: str, how: str, bound: 
     require(not a.is_table and not b.is_table)
     is_forever = bound == "ttl=None"
     require(not is_forever or (how == "inner" and a.is_immediate and b.is_immediate))  # else it has no event time
-    both, grace = _both(a, b), "" if is_forever else f", grace=seconds({GRACE_S})"
+    both = _both(a, b)
+    grace = "" if is_forever else f", grace=seconds({GRACE_S})"
     sql = f"""select coalesce(a.{on}, b.{on}) as k, greatest(a.t, b.t) as t, {_JOINED_SQL}, 0 as origin
         from {a.sql} a {_JOINS[how]} {b.sql} b on a.{on} = b.{on} and {_BOUNDS[bound]}"""
     # With `ttl`, results never become final if the join is outer, or if an input's records can be retracted.
@@ -440,9 +444,12 @@ def _processed(name: str, grouped: Relation, function: str) -> Relation:
     value = {"forward": "v", "running_sum": "sum(coalesce(v, 0)) over w"}.get(function, "row_number() over w")
     rows = f"""select g, t, ({value})::bigint as v, lead(t) over w as next_time
         from {grouped.sql} where g is not null window w as (partition by g order by t)"""
-    time, condition, timer = "t", "true", ""
+    time = "t"
+    condition = "true"
+    timer = ""
     if function == "await_silence":
-        time, timer = f"t + {SILENCE_MS}", ", on_timer=report_silence"
+        time = f"t + {SILENCE_MS}"
+        timer = ", on_timer=report_silence"
         condition = f"coalesce(next_time >= {time}, true)"
     sql = f"select g as k, {time} as t, g, v, 0 as origin from ({rows}) where {condition}"
     return grouped.then(f'.process("{name}", {function}{timer}, state=int, value=Row)', sql, is_immediate=False)

@@ -88,7 +88,9 @@ class _LaggingDriver(SeparateTasksDriver):
 class DriverRunner:
     def __init__(self, scenario: Scenario, directory: Path) -> None:
         DICE.seed(0)
-        self._directory, self._partitions, self._retention = directory, scenario.partitions, ExitStack()
+        self._directory = directory
+        self._partitions = scenario.partitions
+        self._retention = ExitStack()
         self._prefers_keeping = scenario.prefers_keeping
         self._reads_extra = any(step.read for program in scenario.programs for step in program.used_steps)
         self._driver = _LaggingDriver(
@@ -156,7 +158,8 @@ class DriverRunner:
             assert is_promised, f"it starts with {option}, but the diff says: {notes}"
             return True
 
-        needs_option, can_rebuild = "does not start" in notes, "rebuild is not possible" not in notes
+        needs_option = "does not start" in notes
+        can_rebuild = "rebuild is not possible" not in notes
         if starts(not needs_option, not edit.may_apply_from_now):
             return Outcome.STARTED
         loses_values = self._reads_extra and "get the default" in notes
@@ -173,7 +176,9 @@ class BrokerRunner:
     """Input topics have different numbers of partitions, up to that of the scenario."""
 
     def __init__(self, scenario: Scenario, directory: Path, address: str) -> None:
-        self._directory, self._address, self._program = directory, address, scenario.program
+        self._directory = directory
+        self._address = address
+        self._program = scenario.program
         outputs = [topic for program in scenario.programs for topic in program.topics]
         topics = dict.fromkeys([*STREAM_TOPICS, *TABLE_TOPICS, *outputs])
         self._partitions = {
@@ -209,7 +214,8 @@ class BrokerRunner:
             "fetch.wait.max.ms": 10,
         }
         consumer = Consumer({"bootstrap.servers": self._address, "isolation.level": "read_committed", **settings})
-        results, unread = [], set(range(self._partitions[topic]))
+        results = []
+        unread = set(range(self._partitions[topic]))
         try:
             consumer.assign([TopicPartition(topic, partition, self._offsets[topic, partition]) for partition in unread])
             while unread:

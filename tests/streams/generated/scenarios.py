@@ -124,7 +124,9 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
                     actions.append(Beside(programs[index + 1], random.choice([None, random.randint(1, 12)])))
         if on_broker and not index:
             actions.append(Event.COMMIT)
-    partitions, spills, lag_seed = random.randint(1, 3), random.random() < 0.05, random.choice([None, seed])
+    partitions = random.randint(1, 3)
+    spills = random.random() < 0.05
+    lag_seed = random.choice([None, seed])
     return Scenario(programs[0], (*actions, inputs.check()), partitions, spills, lag_seed, random.random() < 0.7)
 
 
@@ -132,7 +134,9 @@ class RandomInputs:
     """Every record has a time of its own. Records are out of order only within a batch."""
 
     def __init__(self, random: Random, topics: list[str]) -> None:
-        self._random, self._topics, self._time = random, topics, 0
+        self._random = random
+        self._topics = topics
+        self._time = 0
         self._keys = {topic: random.sample(range(5), 4) for topic in topics}
 
     def first_rows(self) -> list[Record]:

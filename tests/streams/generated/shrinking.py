@@ -14,14 +14,16 @@ from tests.streams.generated.scenarios import Record, Scenario
 def shrink(scenario: Scenario, fails: Callable[[Scenario], bool], attempts: int = 200) -> Scenario:
     tried = {str(scenario)}
     for simplify in (_simpler_programs, _fewer_actions, _simpler_programs, _first_options):
-        position, candidates = 0, list(simplify(scenario))
+        position = 0
+        candidates = list(simplify(scenario))
         while position < len(candidates) and len(tried) <= attempts:
             candidate = candidates[position]
             position += 1
             if _is_valid(candidate) and str(candidate) not in tried:
                 tried.add(str(candidate))
                 if fails(candidate):
-                    scenario, candidates = candidate, list(simplify(candidate))
+                    scenario = candidate
+                    candidates = list(simplify(candidate))
                     position = max(position - 3, 0)  # the list has become shorter
     return scenario
 

@@ -19,7 +19,9 @@ def values(driver, topic="out"):
 
 
 def test_calls_overlap_up_to_the_limit_but_not_for_one_key_and_results_keep_their_order():
-    dice, running, most = random.Random(1), [], Counter()
+    dice = random.Random(1)
+    running = []
+    most = Counter()
 
     async def double(number: int) -> int:
         running.append(number % 7)
@@ -42,7 +44,9 @@ def test_calls_overlap_up_to_the_limit_but_not_for_one_key_and_results_keep_thei
 
 
 def test_the_functions_share_one_loop_with_the_lifespan_also_when_the_test_runs_in_a_loop():
-    app, events, loops = App("app"), [], set()
+    app = App("app")
+    events = []
+    loops = set()
 
     @app.lifespan
     async def client():
@@ -116,7 +120,8 @@ def test_a_call_is_retried_and_then_follows_the_error_policy():
 
 
 def test_commits_do_not_wait_for_a_call_and_a_restart_repeats_it(monkeypatch):
-    started, cancelled = threading.Event(), threading.Event()
+    started = threading.Event()
+    cancelled = threading.Event()
 
     async def hang_once(number: int) -> int:
         if not started.is_set():

@@ -55,10 +55,14 @@ def exact_mean(rows: list[Row], field: str) -> float | None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("change_batches", test=2, prove=30))
 def test_means_of_changing_rows_are_exact_in_batches_of_any_size(seed):
-    app, dice, fields = App("app"), Random(seed), ("whole", "real", "money")
+    app = App("app")
+    dice = Random(seed)
+    fields = ("whole", "real", "money")
     means = {field: streams.mean(field) for field in fields}
     app.table("rows", value=Row).group_by("group").aggregate("means", **means).to("out")
-    driver, rows, table = TestDriver(app), {}, {}
+    driver = TestDriver(app)
+    rows = {}
+    table = {}
     for size in (1, 3, 40, 600, 600, 2):
         for key in map(str, dice.choices(range(700), k=size)):
             rows[key] = random_row(dice) if dice.random() < 0.8 else None
@@ -76,10 +80,13 @@ def test_means_of_changing_rows_are_exact_in_batches_of_any_size(seed):
 @pytest.mark.parametrize("seed", seed_range("change_batches", test=2, prove=30))
 def test_a_top_n_keeps_the_changes_for_which_a_commit_had_no_time(seed, monkeypatch):
     monkeypatch.setattr(operator_services, "_FIRST_PIECE", 2)
-    app, dice = App("app"), Random(seed)
+    app = App("app")
+    dice = Random(seed)
     place = {"place": streams.row_number()}
     app.table("rows", value=Row).over("top", place, group_by="group", order_by="whole", limit=("place", 2)).to("out")
-    driver, rows, table = TestDriver(app), {}, {}
+    driver = TestDriver(app)
+    rows = {}
+    table = {}
     for _ in range(4):
         driver._clock.budget = WorkBudget(count().__next__)  # Each commit has time for one piece.
         for key in map(str, dice.choices(range(30), k=25)):
@@ -98,16 +105,15 @@ def test_a_top_n_keeps_the_changes_for_which_a_commit_had_no_time(seed, monkeypa
 
 @pytest.mark.parametrize("seed", seed_range("change_batches", test=3, prove=30))
 def test_a_batch_of_sent_results_is_stored_like_single_results(seed):
-    dice, step, stores = (
-        Random(seed),
-        App("app").table("rows", value=Row).select("group")._step,
-        (KeyedStore(), KeyedStore()),
-    )
+    dice = Random(seed)
+    step = App("app").table("rows", value=Row).select("group")._step
+    stores = (KeyedStore(), KeyedStore())
     assert step.is_table
     batched, single = (RowResults(store, step) for store in stores)
     for _ in range(30):
         ids = dice.choices([b"", b"a", b"b", b"c"], k=dice.randrange(9))
-        results, removed = dice.choices([None, None, b"1", b"2"], k=len(ids)), {}
+        results = dice.choices([None, None, b"1", b"2"], k=len(ids))
+        removed = {}
         for index, (row, result) in enumerate(zip(ids, results, strict=True)):
             if result is not None:
                 single.put(row, result, 0)
@@ -132,6 +138,7 @@ def test_a_batch_of_sent_results_is_stored_like_single_results(seed):
 )
 def test_a_struct_of_scalars_has_one_encoding(cell):
     row_class = msgspec.defstruct("Flat", [("z", type(cell)), ("a", int | None)])
-    value, row = value_type(row_class), row_class(cell, None)
+    value = value_type(row_class)
+    row = row_class(cell, None)
     assert has_canonical_json(value)
     assert ValueSerde(value).encode_column([row]).to_list() == [canonical_json(row)]

@@ -25,7 +25,8 @@ from tests.support.scale import seed_range
 
 
 def changes_of(counts):
-    keys, rows = binary([key for key, _ in counts]), binary([row for _, row in counts])
+    keys = binary([key for key, _ in counts])
+    rows = binary([row for _, row in counts])
     return Changes(keys, rows, np.array(list(counts.values()), np.int64))
 
 
@@ -49,7 +50,10 @@ def test_results_follow_random_changes_and_no_state_is_left(how, has_condition, 
     monkeypatch.setattr(row_index, "PAGE_BYTES", 0)
     monkeypatch.setattr(row_index, "PAGE_ROWS", 1 + seed % 2)
     monkeypatch.setattr(row_index, "PAGES_MAX", 9)
-    dice, store, sides, results = random.Random(seed), KeyedStore(packed=True), (Counter(), Counter()), Counter()
+    dice = random.Random(seed)
+    store = KeyedStore(packed=True)
+    sides = (Counter(), Counter())
+    results = Counter()
 
     def collect(joined):
         for *result, count in zip(*joined, strict=True):
@@ -76,7 +80,8 @@ def test_results_follow_random_changes_and_no_state_is_left(how, has_condition, 
 
 def test_a_change_writes_one_small_page_however_many_rows_its_key_has():
     store = KeyedStore(packed=True)
-    index, rows = RowIndex(store, b"A"), [b"row %d" % number for number in range(20_000)]
+    index = RowIndex(store, b"A")
+    rows = [b"row %d" % number for number in range(20_000)]
     index.apply(changes_of({(b"key", row): 1 for row in rows}))
     store.take_changes()
     index.apply(changes_of({(b"key", rows.pop()): -1}))

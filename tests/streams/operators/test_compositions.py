@@ -69,7 +69,8 @@ class Program:
     has_table: bool = False
 
     def source(self):
-        topic, rng = self.name(), self.rng
+        topic = self.name()
+        rng = self.rng
         rows = [(rng.choice(KEYS[self.key]), rng.randrange(9), BEGIN + STEP * rng.randrange(60)) for _ in range(14)]
         self.inputs[topic] = sorted(rows, key=lambda row: row[2] + rng.randrange(DISORDER))
         stream = self.app.stream(topic, value=self.row, timestamp="at", idle=self.idle)
@@ -136,7 +137,8 @@ class Program:
         return self.aggregated(stage, sliding(ms(1500), per_record=True), lambda times: [(t - 1500, t) for t in times])
 
     def join(self, stage):
-        other, how = self.chain(self.rng.randrange(2)), self.rng.choice(["inner", "inner", "left", "right", "outer"])
+        other = self.chain(self.rng.randrange(2))
+        how = self.rng.choice(["inner", "inner", "left", "right", "outer"])
         bound, pairs = self.rng.choice(
             [
                 ({"within": ms(1000), "grace": GRACE}, lambda a, b: abs(a - b) <= 1000),
@@ -186,11 +188,13 @@ class Program:
 
     def tables(self, stage):
         """Only at the end of a chain, because the result has no event time."""
-        other, how = self.chain(self.rng.randrange(2)), self.rng.choice(["inner", "left"])
+        other = self.chain(self.rng.randrange(2))
+        how = self.rng.choice(["inner", "left"])
         per_time = stage.stream.group_by("k", "at").aggregate(self.name(), v=total("v"))
         per_key = other.stream.group_by("k").aggregate(self.name(), v=highest("v")).filter(col("v") % 2 == 0)
         joined = per_time.join(per_key, on="k", how=how, prefix="r_", name=self.name())
-        sums, most = defaultdict(int), {k: v for k, v, _ in sorted(other.rows)}
+        sums = defaultdict(int)
+        most = {k: v for k, v, _ in sorted(other.rows)}
         for k, v, at in stage.rows:
             sums[k, at] += v
         even = {k: v for k, v in most.items() if v % 2 == 0}
@@ -225,7 +229,8 @@ class Bonus(msgspec.Struct):
 
 
 def feed(program, driver, partitions):
-    rng, waiting = program.rng, dict(program.inputs)
+    rng = program.rng
+    waiting = dict(program.inputs)
     for key in ("1", "2") if program.has_table else ():
         driver.put("table", Bonus(10), key=key, at=0)
         driver.put("global", Bonus(10), key=key, at=0)
@@ -253,7 +258,8 @@ def feed(program, driver, partitions):
 @pytest.mark.parametrize("seed", seed_range("compositions", test=2, prove=300))
 def test_a_chain_of_operators_equals_plain_loops(seed):
     rng = random.Random(seed)
-    key, names = rng.choice(list(KEYS)), numbers()
+    key = rng.choice(list(KEYS))
+    names = numbers()
     row = msgspec.defstruct("Row", [("k", key), ("v", int), ("at", int)])
     idle = rng.choice([None, timedelta(seconds=5), timedelta(seconds=5)])
     program = Program(rng, App("chain"), key, idle, lambda: f"s{next(names)}", row, {})
@@ -267,6 +273,7 @@ def test_a_chain_of_operators_equals_plain_loops(seed):
     driver.close()
     result = msgspec.defstruct("Result", [("n", int)], bases=(row,))
     last = [each.decode(result) for each in {each.key: each for each in driver.read("rows")}.values()]
-    found, wanted = Counter({(each.k, each.v, each.at): each.n for each in last if each}), Counter(stage.rows)
+    found = Counter({(each.k, each.v, each.at): each.n for each in last if each})
+    wanted = Counter(stage.rows)
     dropped = {reason: n for reason, n in driver.dropped.items() if reason not in ("unmatched", "duplicate")}
     assert (dropped, found - wanted, wanted - found) == ({}, {}, {}), f"idle={idle}: {stage.text}"

@@ -95,7 +95,8 @@ VARIANTS = ("branch", "two foreign keys", "regrouped", "with a stream")
 
 def program(build, **options):
     app = App("test")
-    a, b = app.table("a", value=Row, **options), app.table("b", value=Row)
+    a = app.table("a", value=Row, **options)
+    b = app.table("b", value=Row)
     table = build(a, b, app.stream("s", value=Row, idle=None))
     app.stream("visits", value=Visit, timestamp="at").join(table, on="who", how="left", name="seen").to("out")
     return app
@@ -136,7 +137,8 @@ def test_a_lookup_equals_the_steps_on_the_rows_of_its_time(chain, seed, monkeypa
         begin = WorkBudget.begin
         monkeypatch.setattr(WorkBudget, "begin", lambda self, is_tight: begin(self, is_tight=True))
     driver = TestDriver(program(build), partitions=partitions)
-    versions, stream = defaultdict(dict), []
+    versions = defaultdict(dict)
+    stream = []
 
     def row():
         return Row(dice.randrange(10), dice.choice([*KEYS, None]))
@@ -146,7 +148,9 @@ def test_a_lookup_equals_the_steps_on_the_rows_of_its_time(chain, seed, monkeypa
         for visit in visits:
             driver.put("visits", visit, partition=dice.randrange(partitions))
         for _ in range(16):
-            topic, key, at = dice.choice("aab"), dice.choice(KEYS), BEGIN + dice.randrange(30)
+            topic = dice.choice("aab")
+            key = dice.choice(KEYS)
+            at = BEGIN + dice.randrange(30)
             versions[topic, key][at] = row() if dice.random() < 0.8 else None
             driver.put(topic, versions[topic, key][at], key=str(key), at=at)
         for partition in range(partitions):

@@ -64,7 +64,8 @@ def change_tables(driver: TestDriver, seed: object) -> list[list[Row]]:
     chance = random.Random(str(seed))
     tables: dict[str, dict[str, Row | None]] = {"l": {}, "r": {}}
     for number in range(1, 81):
-        topic, key = chance.choice("lr"), str(chance.randrange(9))
+        topic = chance.choice("lr")
+        key = str(chance.randrange(9))
         row = None if chance.random() < 0.2 else Row(chance.choice([None, 1, 1, 2, 3]), chance.randrange(4))
         tables[topic][key] = row
         driver.put(topic, row, key=key)
@@ -81,7 +82,8 @@ def send_streams(driver: TestDriver, seed: object) -> list[list[Row]]:
     streams: dict[str, list[Row]] = {"l": [], "r": []}
     for number in range(1, 61):
         time = START + number * 201 - 200 * chance.randrange(5)
-        topic, row = chance.choice("lr"), Row(chance.choice([None, 1, 1, 2, 3]), chance.randrange(4), time)
+        topic = chance.choice("lr")
+        row = Row(chance.choice([None, 1, 1, 2, 3]), chance.randrange(4), time)
         streams[topic].append(row)
         driver.put(topic, row, partition=chance.randrange(2))
         if number % 10 == 0:
@@ -146,7 +148,8 @@ def test_a_semi_join_retracts_a_result_that_loses_its_row_or_its_last_partner() 
 
 def nearest(lefts: list[Row], rights: list[Row], by: str, comparison: str) -> Counter[Any]:
     rows: Counter[Any] = Counter()
-    sign, least = 1 if ">" in comparison else -1, 0 if "=" in comparison else 1
+    sign = 1 if ">" in comparison else -1
+    least = 0 if "=" in comparison else 1
     for left in lefts:
         equal = [right for right in rights if left.k is not None and left.k == right.k]
         near = [(sign * (getattr(left, by) - getattr(right, by)), msgspec.structs.astuple(right)) for right in equal]
@@ -272,7 +275,8 @@ def test_a_pair_whose_condition_fails_is_reported_once_and_does_not_match(bound:
         method = left.join if bound else left.join_current
         return method(right, "k", how="anti", where=col("n") * col("r_n") > 0, prefix="r_", **bound)
 
-    skipping, stopping = TestDriver(program(join, errors="skip")), TestDriver(program(join))
+    skipping = TestDriver(program(join, errors="skip"))
+    stopping = TestDriver(program(join))
     for driver in skipping, stopping:
         driver.send("r", Row(1, 1 << 40))
         driver.put("l", Row(1, 1))
@@ -285,7 +289,8 @@ def test_a_pair_whose_condition_fails_is_reported_once_and_does_not_match(bound:
 
 @pytest.mark.parametrize(("how", "expected"), [("semi", range(299)), ("anti", [299])])
 def test_one_partner_ends_the_search(how: str, expected: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    sizes, evaluate = [], PairTest._evaluated
+    sizes = []
+    evaluate = PairTest._evaluated
 
     def counted(test: PairTest, pairs: Any, part: slice) -> Any:
         sizes.append(pairs.height)

@@ -90,7 +90,8 @@ def test_each_routed_topic_has_its_own_keys(form):
 
 def test_a_topic_gets_the_records_that_map_record_returns():
     def change(record):
-        record.value, record.timestamp = {"undeclared": 1} if record.value.desk else None, 5
+        record.value = {"undeclared": 1} if record.value.desk else None
+        record.timestamp = 5
         record.set_header("by", "test")
         return record
 

@@ -35,7 +35,8 @@ def test_a_new_row_survives_the_later_retraction_of_the_old_one(memory_bytes):
 def test_equal_rows_are_numbered_and_the_last_leaves_first():
     app = App("hall")
     app.table("bookings", value=Seat).select("guest").materialize("guests").to("guests")
-    driver, digest = TestDriver(app, partitions=2), b"ba7816bf8f01cfea414140de5dae2223"
+    driver = TestDriver(app, partitions=2)
+    digest = b"ba7816bf8f01cfea414140de5dae2223"
     for key, seat in ("1", Seat(1, "abc")), ("2", Seat(2, "abc")), ("2", Seat(3, "abc")), ("1", None):
         driver.send("bookings", seat, key=key)
     written = [(record.key.removeprefix(digest), bool(record.value)) for record in driver.read("guests")]
@@ -57,9 +58,11 @@ def test_only_recent_records_stay_in_the_state():
 
 
 def test_a_window_is_spread_over_the_partitions_and_expires_as_a_whole():
-    app, size = App("hall"), timedelta(milliseconds=1)
+    app = App("hall")
+    size = timedelta(milliseconds=1)
     app.stream("bookings", value=Seat).keep_recent("recent", size, key=["number"], window=size)
-    driver, view = TestDriver(app, partitions=2), app.view("recent")
+    driver = TestDriver(app, partitions=2)
+    view = app.view("recent")
     for number in None, 1, 2, 3:
         driver.send("bookings", Seat(number, "ann"), at=1)
     assert [row["number"] for row in view.rows(1)] == [None, 1, 2, 3]

@@ -10,7 +10,8 @@ from moldau.streams import App, StateMismatch, TestDriver, col, count, count_dis
 from tests.support.scale import only_in_prove
 
 BEGIN = 1_700_000_000_000
-SECOND, MINUTE = timedelta(seconds=1), timedelta(minutes=1)
+SECOND = timedelta(seconds=1)
+MINUTE = timedelta(minutes=1)
 
 
 class Event(msgspec.Struct):
@@ -122,7 +123,8 @@ def test_an_operator_rejects_the_state_of_a_table_with_its_name():
 
 def test_a_window_waits_for_the_retractions_of_an_outer_join_with_a_ttl():
     app = App("shop")
-    left, right = events(app, idle=None), events(app, "others", idle=None)
+    left = events(app, idle=None)
+    right = events(app, "others", idle=None)
     joined = left.join(right, on="item", ttl=timedelta(seconds=10), how="left", prefix="r_")
     joined.group_by("item").window(tumbling(SECOND)).aggregate("counts", n=count()).select("window_start").to("out")
     driver = driver_of(app)
@@ -146,7 +148,8 @@ def test_no_window_follows_an_outer_join_without_a_bound():
 
 def test_selections_with_the_same_fields_can_be_merged():
     app = App("shop")
-    ours, theirs = events(app).select("item", "price"), events(app, "others").select(price=-col("price"), item="item")
+    ours = events(app).select("item", "price")
+    theirs = events(app, "others").select(price=-col("price"), item="item")
     ours.merge(theirs).group_by("item").aggregate("net", price=sum("price")).to("out")
     with pytest.raises(TypeError, match="one value type"):
         ours.merge(events(app, "more").select("item", price="at"))

@@ -80,10 +80,12 @@ def finish(driver, at):
 
 @pytest.mark.parametrize("seed", prove_after_first(range(3)))
 def test_the_watermark_of_all_inputs_passes_through_to_a_window_across_restarts(seed):
-    random_, app = random.Random(seed), App("app")
+    random_ = random.Random(seed)
+    app = App("app")
     counts = held(app).group_by_key().window(tumbling(timedelta(milliseconds=20))).aggregate("counts", n=count())
     counts.to("out")
-    driver, expected = TestDriver(app, partitions=3), {}
+    driver = TestDriver(app, partitions=3)
+    expected = {}
     for at in range(60):
         user = random_.randrange(4)
         driver.put(random_.choice("ab"), Event(user, at), partition=random_.randrange(3))

@@ -15,7 +15,8 @@ from moldau.streams import App, Frame, StateMismatch, TestDriver, ascending, col
 from moldau.streams.operators.over import candidates
 from tests.support.scale import only_in_prove
 
-SECOND, MINUTE = timedelta(seconds=1), timedelta(minutes=1)
+SECOND = timedelta(seconds=1)
+MINUTE = timedelta(minutes=1)
 BY_TIME = {"order_by": streams.record_timestamp()}
 TOTAL = {"x": running(streams.sum("price"))}
 
@@ -94,7 +95,9 @@ def test_the_state_of_a_stream_is_bounded(columns, options):
 def test_filtering_before_the_repartition_changes_no_result(seed, monkeypatch):
     def run(rows_min):
         monkeypatch.setattr(candidates, "ROWS_MIN", rows_min)
-        rng, app, window = random.Random(seed), App("shop"), streams.tumbling(SECOND)
+        rng = random.Random(seed)
+        app = App("shop")
+        window = streams.tumbling(SECOND)
         bids = app.stream("bids", value=Bid)
         counts = bids.group_by("item", "price").window(window).aggregate("counts", n=streams.count())
         columns = {"x": [streams.row_number, rank, streams.dense_rank][seed % 3]()}
@@ -118,7 +121,8 @@ def test_filtering_before_the_repartition_changes_no_result(seed, monkeypatch):
 def test_filtering_the_best_integers_changes_no_result(direction, group_by, monkeypatch):
     def run(rows_min):
         monkeypatch.setattr(candidates, "ROWS_MIN", rows_min)
-        rng, app = random.Random(1), App("shop")
+        rng = random.Random(1)
+        app = App("shop")
         bids = app.stream("bids", value=Bid).select("item", cents=streams.col("price").cast(int))
         options = {"group_by": group_by, "order_by": direction("cents"), "limit": ("x", 1)}
         for name, size in ("short", SECOND), ("long", MINUTE):
@@ -176,7 +180,8 @@ def test_rows_within_the_grace_period_wait_for_a_later_run(rebuild):
 )
 def test_spilled_state_gives_the_same_rows(options):
     def run(memory_bytes):
-        rng, has_spilled = random.Random(1), False
+        rng = random.Random(1)
+        has_spilled = False
         app = program(TOTAL | {"y": lag("price", 2), "z": rank()}, group_by="item", **options)
         with closing(TestDriver(app, now_ms=100_000, memory_bytes=memory_bytes)) as driver:
             for number in range(90):

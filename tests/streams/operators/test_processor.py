@@ -106,8 +106,10 @@ class Keys(msgspec.Struct):
 
 
 def test_the_key_has_the_python_type_of_its_fields():
-    app, seen = App("app"), {}
-    stream, names = app.stream("in", value=Keys), Keys.__struct_fields__
+    app = App("app")
+    seen = {}
+    stream = app.stream("in", value=Keys)
+    names = Keys.__struct_fields__
     for by in (*((name,) for name in names), names):
         stream.group_by(*by).process("-".join(by), lambda _, ctx, by=by: seen.update({by: ctx.key}))
     TestDriver(app).send("in", Keys())
@@ -197,7 +199,8 @@ def test_streams_of_different_types_share_the_state_of_a_key():
             ctx.emit(f"{value.bidder} wants the {ctx.state} {ctx.key}", key=ctx.record_key)
 
     app = App("app")
-    bids, colours = app.stream("bids", value=Bid), app.stream("colours", value=str)
+    bids = app.stream("bids", value=Bid)
+    colours = app.stream("colours", value=str)
     bids.group_by("item").cogroup(colours.group_by_key()).process("p", on_record, state=str, value=str).to("out")
     driver = TestDriver(app, partitions=2)
     driver.put("bids", Bid(7, 0), key="k", at=20)
@@ -209,7 +212,8 @@ def test_streams_of_different_types_share_the_state_of_a_key():
 
 @pytest.mark.parametrize("slow", ["on_record", "on_timer", "map"])
 def test_slow_functions_work_for_a_bounded_time_in_each_commit(slow):
-    clock, commits = [0.0], []
+    clock = [0.0]
+    commits = []
 
     def spend(name):
         clock[0] += 0.25 * (name == slow)

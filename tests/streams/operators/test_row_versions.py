@@ -76,9 +76,12 @@ def test_a_replay_sees_the_row_of_each_time(kind, seed):
     build, model = TABLES[kind]
     driver = TestDriver(joined(build, idle=None), partitions=PARTITIONS)
     # Each partition is slightly out of order. A payment counts from the time that its partition has reached.
-    logs, payments, visits = {}, [], []
+    logs = {}
+    payments = []
+    visits = []
     for partition in range(PARTITIONS):
-        log, reached = logs.setdefault(("payments", partition), []), 0
+        log = logs.setdefault(("payments", partition), [])
+        reached = 0
         for at in sorted((dice.randrange(40) for _ in range(10)), key=lambda at: at + dice.randrange(6)):
             log.append((Payment(dice.randint(1, 3), dice.randrange(9)), at))
             reached = max(reached, at)

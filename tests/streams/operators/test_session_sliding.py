@@ -59,16 +59,23 @@ def play(seed, window, reach, monkeypatch):
     monkeypatch.setattr(timelines, "_TIMERS_PER_RECORD", 2)
     monkeypatch.setattr(numbered_parts, "_DIRECT_ROWS", seed % 4 * 10)
     monkeypatch.setattr(fragments, "_ROWS_MIN", [2, 1000, 4][seed % 5 % 3])
-    random_, idles = random.Random(seed), seed % 2 == 1
-    grace, emit = random_.choice([0, 5, 60]), ["close", ["update", "record"][seed // 6 % 2], ms(20)][seed % 3]
+    random_ = random.Random(seed)
+    idles = seed % 2 == 1
+    grace = random_.choice([0, 5, 60])
+    emit = ["close", ["update", "record"][seed // 6 % 2], ms(20)][seed % 3]
     app, table = counting(window, grace=ms(grace), emit=emit, source={"idle": ms(10) if idles else None})
     table.late.to("late")
     if is_regrouped := seed % 3 < 2:
         table.group_by("user").aggregate("all", n=sum("n"), windows=count()).to("all")
-    driver, accepted, late, times = TestDriver(app, partitions=2, now_ms=NOW), defaultdict(list), [], [0, 0]
+    driver = TestDriver(app, partitions=2, now_ms=NOW)
+    accepted = defaultdict(list)
+    late = []
+    times = [0, 0]
     for step in range(50):
-        partition, user = random_.randrange(2), random_.choice("aab")
-        at, price = max(0, step * 6 - random_.choice([0, random_.randrange(40)])), random_.randrange(100)
+        partition = random_.randrange(2)
+        user = random_.choice("aab")
+        at = max(0, step * 6 - random_.choice([0, random_.randrange(40)]))
+        price = random_.randrange(100)
         times[partition] = max(times[partition], at)
         if at + reach + grace <= times[partition]:
             late.append(at)
@@ -104,7 +111,8 @@ def standing(output, *, retracts):
     """The results that a reader holds in the end. With `retracts`, none may be replaced without being retracted."""
     found = {}
     for row, headers in output:
-        key, value = (row["user"], row["window_start"], row["window_end"]), (row["n"], row["total"])
+        key = (row["user"], row["window_start"], row["window_end"])
+        value = (row["n"], row["total"])
         is_early = "moldau.early" in headers
         if "moldau.retraction" in headers:
             assert found.pop(key) == (*value, is_early)
@@ -136,7 +144,8 @@ def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, mo
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sliding_windows_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
-    size, per_record = (30, seed % 5 == 2)
+    size = 30
+    per_record = seed % 5 == 2
     output, accepted = play(seed, sliding(ms(size), per_record=per_record), size + 1, monkeypatch)
     expected = {}
     for user, records in accepted.items():
@@ -246,7 +255,8 @@ class Sale(msgspec.Struct):
 
 @pytest.mark.parametrize("window", [session(ms(10)), sliding(ms(10), per_record=True)])
 def test_dynamic_windows_support_other_aggregates_and_field_types(window):
-    app, day = App("app"), datetime(2024, 1, 1, tzinfo=UTC)
+    app = App("app")
+    day = datetime(2024, 1, 1, tzinfo=UTC)
     sales = app.stream("sales", value=Sale).group_by("shop", "day").window(window)
     sales.aggregate("t", total=sum("price"), mean=mean("shop"), prices=collect("price"), last=last()).to("out")
     driver = TestDriver(app)

@@ -32,7 +32,8 @@ def visits(window, emit="close", grace=timedelta(0), **aggregates):
 def play(seed):
     aggregates = {"pages": count_distinct("url"), "middle": quantile("at", 0.5), "urls": collect("url")}
     app, _ = visits(session(GAP), ["update", "close", GAP][seed % 3], 9 * GAP, **aggregates)
-    driver, rng = TestDriver(app, now_ms=NOW), random.Random(seed)
+    driver = TestDriver(app, now_ms=NOW)
+    rng = random.Random(seed)
     for _ in range(6):
         for _ in range(5):
             driver.put("views", View(rng.choice("aab"), rng.randrange(70_000), f"/{rng.randrange(9)}"))
@@ -72,7 +73,8 @@ def test_a_record_of_a_long_session_writes_little():
 
 
 def play_new_users(seed):
-    driver, rng = TestDriver(visits(session(GAP), grace=seed % 3 * GAP)[0], now_ms=NOW), random.Random(seed)
+    driver = TestDriver(visits(session(GAP), grace=seed % 3 * GAP)[0], now_ms=NOW)
+    rng = random.Random(seed)
     for begin in range(0, 240_000, 40_000):
         for at in range(begin, begin + 40_000, 2000):
             driver.put("views", View(str(rng.randrange(25)), at + rng.randrange(25_000)))

@@ -43,10 +43,13 @@ def contents(driver, topic):
 
 def run(app, seed, topics):
     """Send random updates and tombstones, and return the driver and the final rows of each topic."""
-    random_, driver = random.Random(seed), ShuffledDriver(app, partitions=2)
-    driver.random, rows = random_, {topic: {} for topic in topics}
+    random_ = random.Random(seed)
+    driver = ShuffledDriver(app, partitions=2)
+    driver.random = random_
+    rows = {topic: {} for topic in topics}
     for _ in range(50):
-        topic, key = random_.choice(list(topics)), random_.choice("abcde")
+        topic = random_.choice(list(topics))
+        key = random_.choice("abcde")
         value = None if random_.random() < 0.25 else topics[topic](random_)
         driver.put(topic, value, key=key)
         rows[topic][key] = msgspec.to_builtins(value)
@@ -70,7 +73,8 @@ def some_city(random_):
 @pytest.mark.parametrize("seed", seed_range("table_seeds", test=1, prove=40))
 def test_table_joins_match_a_model_on_random_updates(seed):
     app = App("app")
-    users, cities = app.table("users", value=User), app.table("cities", value=City)
+    users = app.table("users", value=User)
+    cities = app.table("cities", value=City)
     for how in ("inner", "left", "outer"):
         users.join(cities, how=how).to(how)
     driver, (left, right) = run(app, seed, {"users": some_user, "cities": some_city})
@@ -83,7 +87,8 @@ def test_table_joins_match_a_model_on_random_updates(seed):
 @pytest.mark.parametrize("seed", seed_range("table_seeds", test=1, prove=60))
 def test_joins_by_foreign_key_are_grouped_and_joined_again(seed):
     app = App("app")
-    users, cities = app.table("users", value=User), app.table("cities", value=City)
+    users = app.table("users", value=User)
+    cities = app.table("cities", value=City)
     adults = users.filter(col("age") > 0)
     adults.to("adults")
     people = adults.group_by("city").aggregate("people", people=count())

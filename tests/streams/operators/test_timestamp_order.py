@@ -40,11 +40,13 @@ def play(app, seed, *, disorder=8):
     """Returns the driver, and the events in the model's order with their stream times."""
     dice = random.Random(seed)
     partitions = dice.choice([1, 2])
-    driver, ordered = TestDriver(app, partitions=partitions), []
+    driver = TestDriver(app, partitions=partitions)
+    ordered = []
     if seed % 3:  # a slow machine, on which the work of a commit does not fit into its time
         driver._clock.budget = WorkBudget(count(step=dice.choice([0.03, 0.1])).__next__)
     places = [(topic, partition) for topic in TOPICS for partition in range(partitions)]
-    clocks, shown = dict.fromkeys(places, 10), dict.fromkeys(places, 0)
+    clocks = dict.fromkeys(places, 10)
+    shown = dict.fromkeys(places, 0)
     for number in range(60):
         place = dice.choice(places)
         clocks[place] += dice.choice([0, 0, 1, 3, 10])
@@ -87,7 +89,8 @@ def test_deduplicate_after_merge_matches_a_model(seed):
     first, second = streams(app)
     first.merge(second).deduplicate("user", within=timedelta(milliseconds=7)).to("out")
     driver, ordered = play(app, seed)
-    kept, expected = {}, []
+    kept = {}
+    expected = []
     for time, event in ordered:
         if time - kept.get(event.user, -END) > 7:
             kept[event.user] = time
@@ -121,7 +124,12 @@ class ModelContext:
     """One key, with a timer list that is searched before each record."""
 
     def __init__(self, key, ttl):
-        self.key, self.state, self.timers, self.emitted, self.ttl, self.stream_time = key, None, {}, [], ttl, 0
+        self.key = key
+        self.state = None
+        self.timers = {}
+        self.emitted = []
+        self.ttl = ttl
+        self.stream_time = 0
 
     def set_timer(self, time, name=""):
         self.timers[name] = (max(time, self.stream_time), time, name)
@@ -161,7 +169,8 @@ def modelled(ordered, ttl=None):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_process_sees_events_and_timers_in_timestamp_order(seed):
-    app, ttl = App("app"), 4 if seed % 2 else None
+    app = App("app")
+    ttl = 4 if seed % 2 else None
     first, second = (each.group_by("user") for each in streams(app))
     options = {"state": list[int], "value": Seen, "ttl": ttl and timedelta(milliseconds=ttl)}
     first.cogroup(second).process("seen", on_event, on_timer=on_timer, **options).to("out")
@@ -253,7 +262,8 @@ def test_stored_queues_and_ids_stay_readable():
 @pytest.mark.slow
 def test_mistakes_are_found_when_the_program_is_built():
     app = App("app")
-    events, texts = app.stream("a", value=Event), app.stream("b", value=str)
+    events = app.stream("a", value=Event)
+    texts = app.stream("b", value=str)
     with pytest.raises(TypeError, match="one value type"):
         events.merge(texts)
     with pytest.raises(ValueError, match="no field 'id'"):

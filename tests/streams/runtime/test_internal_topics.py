@@ -122,7 +122,8 @@ def test_a_repartitioned_join_side_gets_the_partition_count_of_the_other(tmp_pat
         make_topic(address, "users", 2)
         with pytest.raises(NotCopartitioned, match="views has 3 partitions and users has 2"):
             prepare_topics(cluster, joining(stream_stays=True, table_stays=True))
-        moved, copied = "test-users-join-repartition", "test-users-join-table"
+        moved = "test-users-join-repartition"
+        copied = "test-users-join-table"
         for stays, expected in (
             ((False, False), {"views": 3, "users": 2, moved: 3, copied: 3}),
             ((True, False), {"views": 3, "users": 2, copied: 3}),

@@ -11,7 +11,8 @@ from moldau.streams.runtime.membership import GroupMembership
 def test_a_consumer_that_is_closing_is_not_asked_for_its_member_id(monkeypatch):
     consumer = Mock(**{"memberid.return_value": "m"})
     monkeypatch.setattr(Connection, "consumer", lambda *_: consumer)
-    connection, assignor = Connection.build("127.0.0.1:1", ""), TaskAssignor(COOPERATIVE, {"in": 1})
+    connection = Connection.build("127.0.0.1:1", "")
+    assignor = TaskAssignor(COOPERATIVE, {"in": 1})
     group = GroupMembership(Mock(connection=connection, options=StreamsConfig()), Mock(), Mock(), assignor)
     members = [group.member]
     consumer.close.side_effect = lambda: members.append(group.member)

@@ -45,7 +45,8 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(
 ) -> None:
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count()).to("counts")
-    read, stalls = BulkReader.read, [0.02] * 20
+    read = BulkReader.read
+    stalls = [0.02] * 20
 
     def stalling(reader: BulkReader, timeout_s: float) -> list[FetchedPartition]:
         """The reader's last responses still say that it is at the end of the repartition topic."""
@@ -82,7 +83,8 @@ def test_it_does_not_commit_between_the_partitions_of_its_own_transaction(
         words.group_by("value").aggregate(name, n=count()).to(name)
     plan = app.plan()
     early, late = (stage.repartition for stage in plan.stages)
-    request, commits = BulkReader._request, list[dict]()
+    request = BulkReader._request
+    commits = list[dict]()
 
     def delayed(reader: BulkReader, address: tuple, positions: dict, _wait_ms: int) -> object:
         """Hide one repartition topic for five fetches after the other has arrived, as a late commit marker would."""
@@ -185,7 +187,8 @@ def test_the_end_includes_open_transactions_and_the_work_of_other_instances(tmp_
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
     plan = app.plan()
-    own, other = {("words", 0)}, (plan.stages[0].repartition, 0)
+    own = {("words", 0)}
+    other = (plan.stages[0].repartition, 0)
     with small_broker(tmp_path) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, other[0], 1)
@@ -211,7 +214,8 @@ def test_it_leaves_later_records_of_a_stream_and_its_table_for_the_next_run(
 ) -> None:
     app = App("test")
     app.stream("views").join(app.table("pages"), on="page", name="known").to("joined")
-    read, pages = BulkReader.read, list[str]()
+    read = BulkReader.read
+    pages = list[str]()
 
     def produce() -> None:
         pages.append(page := f"page-{len(pages)}")
@@ -281,7 +285,8 @@ def test_live_input_is_passed_once_the_group_has_committed_each_stage(tmp_path: 
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         for topic in plan.inputs:
             make_topic(connection.bootstrap, topic, 1)
-        producer, admin = Producer({"bootstrap.servers": connection.bootstrap}), Admin(connection)
+        producer = Producer({"bootstrap.servers": connection.bootstrap})
+        admin = Admin(connection)
         end = InputEnd(connection, StreamEngine(plan, dict.fromkeys(plan.inputs, 1), print))
         assert not any(is_passed_after("words") for _ in range(3))
         admin.commit("test", {("words", 0): 1})
@@ -298,7 +303,8 @@ def test_it_ends_on_live_input_with_a_warning_if_a_transaction_stays_open(
 ) -> None:
     app = App("test")
     app.stream("words", value=str).to("copies")
-    read, reads = BulkReader.read, iter(range(5000))
+    read = BulkReader.read
+    reads = iter(range(5000))
 
     def live(reader: BulkReader, timeout_s: float) -> list[FetchedPartition]:
         assert next(reads, None) is not None, "the run does not end"

@@ -33,7 +33,8 @@ def test_old_results_get_one_warning_if_they_expire(
             raise NotFound(topic)
         return [ConfigDescription(name, value, "") for name, value in configs.items()]
 
-    watch, now_ms = RetentionWatch(describe, ["internal"]), 8 * MS_PER_DAY
+    watch = RetentionWatch(describe, ["internal"])
+    now_ms = 8 * MS_PER_DAY
     for _ in range(2):
         watch.check({"old": 1, "internal": 1, "new": now_ms, "untimed": None}, now_ms)
     assert described == ["old"]

@@ -64,7 +64,8 @@ def test_only_the_first_start_warns_of_rows_that_an_output_already_has(tmp_path,
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "items", 1)
         connection = Connection.build(address, "", overrides={"state.dir": str(tmp_path / "state")})
-        cluster, producer = Admin(Connection.build(address, "")), Producer({"bootstrap.servers": address})
+        cluster = Admin(Connection.build(address, ""))
+        producer = Producer({"bootstrap.servers": address})
         prepare_outputs(cluster, plan("rows", "events"))
         producer.produce("rows", "{}", "old")
         assert producer.flush(30) == 0

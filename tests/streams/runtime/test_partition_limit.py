@@ -42,7 +42,8 @@ def test_the_program_runs_without_the_changelog_until_it_can_be_created(tmp_path
         return json.loads(committed_records(connection, "totals")[-1][1])["cents"]
 
     with ThreadedBroker() as broker:
-        topics, connection = Topics(broker.bootstrap_servers), Connection.build(broker.bootstrap_servers, "")
+        topics = Topics(broker.bootstrap_servers)
+        connection = Connection.build(broker.bootstrap_servers, "")
         topics.new(name="items")
         assert total_after(1, old_plan) == 2
         with monkeypatch.context() as patch:

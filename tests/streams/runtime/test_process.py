@@ -64,7 +64,8 @@ def responses(address: str) -> list[Any]:
 
 @pytest.mark.slow
 def test_a_process_and_its_child_both_answer_for_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    stopping, ports = ShutdownFlag(), (free_port(), free_port())
+    stopping = ShutdownFlag()
+    ports = (free_port(), free_port())
     monkeypatch.setattr(process, "ShutdownFlag", lambda: stopping)
     for name in ("keep_freed_memory", "reduce_gc_frequency", "shutdown_on_signals"):  # they affect the whole process
         monkeypatch.setattr(process, name, nullcontext)

@@ -39,7 +39,8 @@ def test_a_restart_reuses_the_transactional_id_but_a_copied_directory_does_not(t
 
 def test_a_killed_process_of_an_earlier_release_is_replaced_before_a_stopped_one(tmp_path: Path) -> None:
     ProcessIdentity("app", str(tmp_path)).close()
-    killed, expired = tmp_path / f"{socket.gethostname()}-1.process", tmp_path / "another-host-0.process"
+    killed = tmp_path / f"{socket.gethostname()}-1.process"
+    expired = tmp_path / "another-host-0.process"
     for path, written in ((killed, time.time() - 60), (expired, 1000)):
         path.write_text("app-1234\nmember\n")
         os.utime(path, (written, written))
@@ -75,7 +76,8 @@ def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -
                 return bool(consumer.assignment())
 
             wait_until(is_assigned)
-            killed, member = ProcessIdentity("app", str(tmp_path)), consumer.memberid()
+            killed = ProcessIdentity("app", str(tmp_path))
+            member = consumer.memberid()
             killed.joined(member)
             assert killed._handle is not None
             os.close(killed._handle)  # as the kernel does

@@ -71,7 +71,8 @@ def last_child(directory: Path) -> int:
 
 
 def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_path: Path) -> None:
-    http, admin = f"127.0.0.1:{free_port()}", Admin(Connection.build(address, ""))
+    http = f"127.0.0.1:{free_port()}"
+    admin = Admin(Connection.build(address, ""))
 
     def get(path: str) -> dict[str, Any]:
         return found if isinstance(found := ask(f"http://{http}", path), dict) else {}

@@ -25,7 +25,8 @@ from tests.support.waiting import wait_until
 
 def run(script: str, done: Path | None = None) -> ProcessPool:
     """Run one child until the pool stops by itself, or the file `done` exists."""
-    pool, stopping = ProcessPool(["/bin/sh", "-c", script], 2), ShutdownFlag()
+    pool = ProcessPool(["/bin/sh", "-c", script], 2)
+    stopping = ShutdownFlag()
     spec: Any = None  # a shell does not read it
     pool.start(spec, stopping, lambda: done is not None and done.exists())
     with closing(pool):
@@ -50,7 +51,8 @@ def test_a_child_stops_when_its_parent_is_gone(monkeypatch: pytest.MonkeyPatch) 
     parent, child = multiprocessing.Pipe()
     with parent, child:
         parent.send(ChildSpec(Connection("", {}), "", ListenerSecurity(), False, {}))
-        link, stopping = ParentLink(os.dup(child.fileno())), ShutdownFlag()
+        link = ParentLink(os.dup(child.fileno()))
+        stopping = ShutdownFlag()
         link.start(lambda: ChildReport(ProgramReport("words")), stopping)
         assert parent.recv().report.name == "words"
         assert not stopping.is_requested

@@ -26,7 +26,8 @@ def test_with_once_the_time_advances_only_while_records_arrive():
 
 
 def test_progress_messages_end_with_the_time():
-    sample, times = bytes.fromhex("98 04 00 01 05 06 c2 c2 07"), SourceTimes()
+    sample = bytes.fromhex("98 04 00 01 05 06 c2 c2 07")
+    times = SourceTimes()
     times.take(sample)
     assert times.progress() == TimeProgress(5, 6, read_ms=7)
     assert encode_time(0, 1, times.progress()) == sample

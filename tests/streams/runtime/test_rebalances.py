@@ -114,7 +114,8 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
         with running(connection) as first:
             produce(address)
             wait_until(lambda: first.total == 100)
-            session, before = first.worker.session, first.tasks
+            session = first.worker.session
+            before = first.tasks
             assert session is not None
             stale = [] if strategy == "range" else [session.group.metadata()]
             with running(connection) as second:
@@ -286,7 +287,8 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
 def test_a_joining_process_takes_only_its_share_of_all_topics(
     kind: type[ThreadedBroker | ApacheKafka], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    revoke, paused = GroupMembership._revoke, []
+    revoke = GroupMembership._revoke
+    paused = []
 
     def observed(group: GroupMembership, *arguments: Any) -> None:
         was_running = group.owns_partitions

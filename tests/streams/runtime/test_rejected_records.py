@@ -84,7 +84,8 @@ def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> N
     def flush(_timeout_s: float) -> int:
         raise SystemError("returned a result with an exception set") from KafkaException(KafkaError(KafkaError._FENCED))
 
-    connection, rejected = Mock(), RejectedRecords()
+    connection = Mock()
+    rejected = RejectedRecords()
     connection.producer.return_value.flush = flush
     rejected.suspects[fingerprint("out", None, b"value")] = "too large"
     writer = TransactionalWriter("app", connection, "id", rejected, TransactionTimeout({}), is_repeatable=False)
@@ -116,7 +117,8 @@ def test_a_dead_letter_that_is_too_large_becomes_a_reference(tmp_path: Path) -> 
 @pytest.mark.slow
 def test_an_oversized_header_does_not_fail_records_with_the_same_key_and_value(tmp_path: Path) -> None:
     with small_broker(tmp_path) as broker:
-        connection, rejected = Connection.build(f"127.0.0.1:{broker.port}", ""), RejectedRecords()
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        rejected = RejectedRecords()
         make_topic(connection.bootstrap, "out", 1, {"max.message.bytes": "2000"})
         rejected.suspects[fingerprint("out", b"key", b"ping")] = "too large"
 
@@ -148,7 +150,8 @@ def test_oversized_records_do_not_each_abort_a_transaction(tmp_path: Path, caplo
 
 
 def test_the_broker_judges_the_size_after_a_changed_limit_or_with_another_codec() -> None:
-    limits, value = {"out": 1000}, os.urandom(2000)
+    limits = {"out": 1000}
+    value = os.urandom(2000)
     assert not OversizedRecords(["out"], limits.get, {"compression.type": "zstd"}).limits
     oversized = OversizedRecords(["out"], limits.get, {})
     assert oversized.exceeds("out", None, value)

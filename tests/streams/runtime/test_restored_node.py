@@ -47,7 +47,8 @@ class Node:
     """A broker that can go back to its backup, on the same port."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
-        self._folder, self._stack = folder, stack
+        self._folder = folder
+        self._stack = stack
         address = f"127.0.0.1:{stack.enter_context(small_broker(folder / 'data')).port}"
         self._settings = {"listeners": f"PLAINTEXT://{address}"}
         self.connection = Connection.build(address, "")
@@ -151,7 +152,8 @@ def test_a_restore_ends_the_session_even_if_no_committed_offset_is_lost(
 
 
 def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    check_offsets, errors = GroupMembership.check_offsets, [KafkaError(KafkaError.NOT_COORDINATOR)]
+    check_offsets = GroupMembership.check_offsets
+    errors = [KafkaError(KafkaError.NOT_COORDINATOR)]
 
     def check_while_the_coordinator_moves(group: GroupMembership) -> None:
         if errors:

@@ -19,7 +19,11 @@ from tests.support.wire.topic_admin import make_topic
 
 @pytest.mark.slow
 def test_no_transaction_is_open_when_kernels_may_be_compiled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    app, stopping, feed, offsets, was_open = App("test"), ShutdownFlag(), StreamEngine.feed, list[int](), list[bool]()
+    app = App("test")
+    stopping = ShutdownFlag()
+    feed = StreamEngine.feed
+    offsets = list[int]()
+    was_open = list[bool]()
     app.stream("in", value=str).filter(lambda _: True).to("out")  # With a function, the first pieces are small.
 
     def observed(engine: StreamEngine, topic: str, partition: int, records: RecordColumns) -> None:

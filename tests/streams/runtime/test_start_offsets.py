@@ -125,7 +125,8 @@ def test_it_waits_for_a_missing_input_and_reads_all_of_it(cluster: Cluster, monk
     cluster.create("out")
     with pytest.raises(MissingSourceTopic):
         cluster.run_once(copying("in"))
-    stopping, app = ShutdownFlag(), App("test")
+    stopping = ShutdownFlag()
+    app = App("test")
     app.stream("in").peek(lambda _: stopping.request()).to("out")
     worker = StreamWorker(app.plan(), cluster.connection, stopping)
 

@@ -33,7 +33,8 @@ def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
         for topic, count in (("users", 3), ("everyone", 3), ("views", 2), ("joined", 1)):
             make_topic(address, topic, count)
         settings = {"bootstrap.servers": address, "partitioner": "murmur2_random"}
-        producer, rows = Producer(settings), Producer({**settings, "transactional.id": "rows"})
+        producer = Producer(settings)
+        rows = Producer({**settings, "transactional.id": "rows"})
         rows.init_transactions(30)
 
         def produce(version):

@@ -69,14 +69,16 @@ class Shop:
 
     def __init__(self, connection: Connection) -> None:
         self.rows: dict[str, dict[int, Any]] = {table: {} for table in SIZES}
-        self._producer, self._random = connection.producer({}), Random(0)
+        self._producer = connection.producer({})
+        self._random = Random(0)
 
     def change(self, share: float) -> None:
         """Write or delete this share of each table's keys."""
         pick = self._random.randrange
         for table, size in SIZES.items():
             for key in self._random.sample(range(size), int(size * share)):
-                order, customer = {"customer": pick(SIZES["customers"]), "cents": pick(1000)}, {"region": f"r{pick(9)}"}
+                order = {"customer": pick(SIZES["customers"]), "cents": pick(1000)}
+                customer = {"region": f"r{pick(9)}"}
                 row = self.rows[table][key] = (order if table == "orders" else customer) if pick(10) else None
                 event = {"op": "u" if row else "d", "source": {"table": table}, "after": row and {"id": key} | row}
                 for topic in table, f"python-{table}":
@@ -84,7 +86,8 @@ class Shop:
         assert self._producer.flush(30) == 0
 
     def joined(self) -> dict[str, Any]:
-        orders, customers = self.rows["orders"], self.rows["customers"]
+        orders = self.rows["orders"]
+        customers = self.rows["customers"]
         pairs = ((key, order, customers[order["customer"]]) for key, order in orders.items() if order)
         return {str(key): order | customer for key, order, customer in pairs if customer}
 
@@ -118,7 +121,8 @@ def test_joins_of_captured_tables_continue_after_a_kill_of_an_earlier_release(tm
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         for topic in inputs:
             make_topic(connection.bootstrap, topic, 2)
-        shop, admin = Shop(connection), Admin(connection)
+        shop = Shop(connection)
+        admin = Admin(connection)
         command = [sys.executable, str(tmp_path / "shop.py"), connection.bootstrap]
         environment = os.environ | {"XDG_STATE_HOME": str(tmp_path), "PYTHONPATH": str(REPOSITORY)}
         released = environment | {"PYTHONPATH": str(source_of(release, tmp_path))}

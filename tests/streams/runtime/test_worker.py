@@ -121,7 +121,8 @@ class Results:
 @pytest.mark.slow
 def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = threading.Event()
-    stuck, limits = iter([True]), chain([0.1], repeat(60.0))
+    stuck = iter([True])
+    limits = chain([0.1], repeat(60.0))
 
     class Forgetful(Producer):
         def send_offsets_to_transaction(self, *arguments: Any) -> None:
@@ -197,7 +198,8 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
 
 @pytest.mark.slow
 def test_a_hung_async_call_keeps_no_transaction_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    started, released = threading.Event(), threading.Event()
+    started = threading.Event()
+    released = threading.Event()
 
     async def fetch(number: int) -> int:
         started.set()
@@ -325,7 +327,8 @@ def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
         reader.seek({("joined", 0): 0})
 
         def joined(partition: int) -> None:
-            user, producer = f"u{partition}", Producer({"bootstrap.servers": address})
+            user = f"u{partition}"
+            producer = Producer({"bootstrap.servers": address})
             producer.produce("users", msgspec.json.encode(User("x")), user, partition=partition)
             assert producer.flush(30) == 0
             for _ in range(100):  # a view may come before its user
@@ -354,7 +357,8 @@ def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
 
 
 def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     monkeypatch.setattr(worker_context, "tracer_from_environment", lambda service: Tracer(provider))
     parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -402,7 +406,8 @@ def test_a_record_for_a_missing_topic_is_a_dead_letter(tmp_path: Path) -> None:
         with BulkReader(connection) as reader, working(connection, routing):
             reader.seek({("copies", 0): 0})
             copies = (record for _ in range(300) for part in reader.read(0.1) for record in part.records())
-            dead, routed = dict(next(copies).headers), next(copies)
+            dead = dict(next(copies).headers)
+            routed = next(copies)
     assert (dead["tenant"], dead["__streams.errors.message"]) == (
         b"blue",
         b"topic missing does not exist: create it first",

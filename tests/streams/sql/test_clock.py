@@ -200,7 +200,8 @@ def test_a_view_that_keeps_rows_forever_recommends_a_condition(rest):
 
 
 def test_a_rebuild_brings_back_the_rows_of_a_longer_interval():
-    shop, longer = Shop(IDS), program(IDS.replace("2 MINUTES", "9 MINUTES"))
+    shop = Shop(IDS)
+    longer = program(IDS.replace("2 MINUTES", "9 MINUTES"))
     shop.sell(1, -5)
     shop.sell(2, 0)
     assert shop.ids_at(0) == [2]

@@ -32,11 +32,13 @@ def sqlglot_tree(text):
 @pytest.mark.slow
 def test_each_pair_of_operators_has_the_precedence_of_duckdb():
     pairs = [*product((f"a {each}" for each in SUFFIXES), SUFFIXES), *product(["- a", "NOT a", "~ a"], SUFFIXES)]
-    wrong, compared = [], 0
+    wrong = []
+    compared = 0
     plain_trees = duckdb_trees([f"{first} {second}" for first, second in pairs])
     grouped_trees = duckdb_trees([f"({first}) {second}" for first, second in pairs])
     for (first, second), theirs, their_grouped in zip(pairs, plain_trees, grouped_trees, strict=True):
-        plain, grouped = f"{first} {second}", f"({first}) {second}"
+        plain = f"{first} {second}"
+        grouped = f"({first}) {second}"
         if theirs is None:
             continue
         try:

@@ -46,7 +46,10 @@ def app_of(query, *, is_direct=True, key=""):
 
 def observed(app):
     """Return the records and the responses to queries after each of some random commits."""
-    driver, view, chance, seen = TestDriver(app, partitions=2), app.view("result"), random.Random(1), []
+    driver = TestDriver(app, partitions=2)
+    view = app.view("result")
+    chance = random.Random(1)
+    seen = []
     table = next(table for table in described(app.plan()).tables if table.name == "result")
     for _ in range(10):
         for number in chance.sample(range(5), 2):
@@ -77,7 +80,8 @@ def observed(app):
     ],
 )
 def test_both_forms_give_the_same_records_responses_and_origins(query, key):
-    direct, stored = app_of(query, key=key), app_of(query, key=key, is_direct=False)
+    direct = app_of(query, key=key)
+    stored = app_of(query, key=key, is_direct=False)
     saved = set(stored.plan().internal_topics) - set(direct.plan().internal_topics)
     assert saved == {"shop-result-repartition", "shop-result-changelog"}
     assert observed(direct) == observed(stored)

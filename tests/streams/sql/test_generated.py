@@ -39,7 +39,8 @@ def test_a_random_query_equals_duckdb(seed):
 @pytest.mark.parametrize("seed", seed_range("sql_overflows", test=2, prove=1000))
 def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     rng = random.Random(seed)
-    generator, columns = QueryGenerator(rng), {**COLUMNS["bids"], "int": ["price"]}
+    generator = QueryGenerator(rng)
+    columns = {**COLUMNS["bids"], "int": ["price"]}
     arithmetic = f"price {rng.choice(['+', '-', '*', '//', '%', '/'])} {rng.choice(['price', '-1', '2', '(seq % 3)'])}"
     query = f"SELECT seq, {arithmetic} AS a, {generator.expression(rng.choice(KINDS), columns, 1)} AS b FROM bids"
     events = [event for event in changes(seed, 50, EXTREMES) if event[0] == "bids"]
@@ -61,7 +62,8 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
 
 @pytest.mark.parametrize("seed", seed_range("sql_edits", test=2, prove=1000))
 def test_a_rebuild_follows_a_random_edit(seed):
-    rng, places = random.Random(seed), []
+    rng = random.Random(seed)
+    places = []
     while not places:
         query = f"SELECT *, count(*) AS n FROM ({QueryGenerator(rng).query(rng.randint(1, 2))}) GROUP BY ALL"
         if "window_" not in query:  # written windows stay as they are
@@ -77,7 +79,8 @@ def test_a_rebuild_follows_a_random_edit(seed):
 @pytest.mark.parametrize("seed", seed_range("sql_clock_queries", test=1, prove=2000))
 def test_a_random_query_with_the_clock_equals_duckdb(seed):
     rng = random.Random(seed)
-    query, setup = ClockQueryGenerator(rng).query(rng.randint(1, 2)), f"SET TimeZone = '{rng.choice(ZONES)}'"
+    query = ClockQueryGenerator(rng).query(rng.randint(1, 2))
+    setup = f"SET TimeZone = '{rng.choice(ZONES)}'"
     print(query)
     events = [(table, key, row and {**row, "raw": row.get("placed")}, at) for table, key, row, at in changes(seed, 60)]
     expected = for_duckdb(query).replace("now()", f"(TIMESTAMPTZ '{events[-1][3]}' + INTERVAL 3 HOURS)")

@@ -63,7 +63,8 @@ def test_a_view_of_version_0_4_keeps_its_cross_product_until_everything_is_rebui
     def sell(flags, **environment):
         produce(connection, "sales", [json.dumps(SALE)])
         arguments = f"-m moldau streams run shop.sql --once -b {connection.bootstrap} -X state.dir=state {flags}"
-        command, environment = [sys.executable, *arguments.split()], clean_environment() | environment
+        command = [sys.executable, *arguments.split()]
+        environment = clean_environment() | environment
         result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
         assert result.returncode == 0, result.stderr
         return json.loads(committed_records(connection, "v")[-1][1])["n"], "keeps a cross product" in result.stderr

@@ -31,7 +31,8 @@ def checked_app(query, seed=1):
         r"hop\((\w+), placed", r"hopped('\1'", re.sub(r"tumble\((\w+), placed", r"tumbled('\1'", expected)
     )
     query, expected = (re.sub(r"\b(\d+)s\b", r"INTERVAL '\1 seconds'", text) for text in (query, expected))
-    app, events = view_app(query), list(changes(seed, 60))
+    app = view_app(query)
+    events = list(changes(seed, 60))
     with database(events, expected) as db:
         assert assert_same_rows(db, expected, view_rows(app, events))
     return app
@@ -76,7 +77,8 @@ def test_bounds_are_ordinary_columns_elsewhere(query):
 
 @pytest.mark.parametrize("commit_every", [7, *only_in_prove(40)])
 def test_sessions_are_exact_in_microseconds(commit_every):
-    rng, events = random.Random(1), []
+    rng = random.Random(1)
+    events = []
     for number in range(80):
         placed = START + timedelta(seconds=number // 4 * 20, microseconds=rng.randrange(0, 1000, 250))
         events.append(("bids", None, {"item": rng.choice("ab"), "price": number, "placed": placed.isoformat()}, placed))

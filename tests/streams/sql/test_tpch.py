@@ -46,7 +46,8 @@ TABLES = {
 def change_tables(db, producer, missing):
     """Give DuckDB and the topics all rows, except those whose number ends with the digit `missing`."""
     for table, (count, query) in TABLES.items():
-        columns, before = db.table(table).columns, records_of(db, table)
+        columns = db.table(table).columns
+        before = records_of(db, table)
         db.execute(f"CREATE OR REPLACE TABLE numbers AS FROM range({count}) t(n) WHERE n % 10 <> {missing}")
         db.execute(f"TRUNCATE {table}; INSERT INTO {table} SELECT {', '.join(columns)} FROM ({query})")
         after = records_of(db, table)

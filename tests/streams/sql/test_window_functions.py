@@ -52,7 +52,8 @@ UPDATED = (
 
 
 def random_query(rng):
-    is_timed, unit = rng.random() < 0.4, rng.choice(["ROWS", "RANGE", "GROUPS"])
+    is_timed = rng.random() < 0.4
+    unit = rng.choice(["ROWS", "RANGE", "GROUPS"])
     key = "placed" if is_timed else rng.choice(list(DISTANCES))
     order = key + ("" if is_timed else rng.choice(["", " DESC", " NULLS FIRST", " DESC NULLS FIRST"]))
     order += ", seq" if unit == "ROWS" else ""

@@ -18,9 +18,12 @@ from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshot
 from moldau.streams.testing import DriverRecord
 from tests.support.scale import seed_range, slow_after_first
 
-NOW, SECOND, HOUR = 1_700_000_040_000, 1000, 3_600_000
+NOW = 1_700_000_040_000
+SECOND = 1000
+HOUR = 3_600_000
 PAST = NOW - 1000 * HOUR
-SIZE, GRACE = 10 * SECOND, 2 * SECOND
+SIZE = 10 * SECOND
+GRACE = 2 * SECOND
 
 
 class Event(msgspec.Struct):
@@ -58,15 +61,20 @@ def revision(record: DriverRecord) -> int:
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("stream_pauses", test=3, prove=600)))
 def test_windows_equal_the_batch_answer_under_any_pauses(seed: int) -> None:
     dice = random.Random(seed)
-    path, idle = ("moved", "by-key", "joined")[seed % 3], None if seed % 2 else timedelta(seconds=5)
+    path = ("moved", "by-key", "joined")[seed % 3]
+    idle = None if seed % 2 else timedelta(seconds=5)
     driver = TestDriver(program(path, idle=idle), partitions=3, now_ms=NOW, strict_clock=True)
     times = [PAST + dice.randrange(60 * SECOND) for _ in range(3)]
-    shown, expected, late, dropped = [0, 0, 0], Counter[tuple[bytes, int]](), 0, Counter[str]()
+    shown = [0, 0, 0]
+    expected = Counter[tuple[bytes, int]]()
+    late = 0
+    dropped = Counter[str]()
     for _ in range(30):
         partition = dice.choice([0, 0, 0, 1, 1, 2])
         for _ in range(dice.randrange(5)):
             times[partition] += dice.randrange(-4 * SECOND, 7 * SECOND)
-            name, at = str(partition if path == "by-key" else dice.randrange(3)), times[partition]
+            name = str(partition if path == "by-key" else dice.randrange(3))
+            at = times[partition]
             shown[partition] = max(shown[partition], at)
             if at // SIZE * SIZE + SIZE + GRACE <= shown[partition]:
                 late += 1
@@ -183,9 +191,11 @@ def test_state_of_0_2_continues(path: str, start: str, tmp_path: Path) -> None:
         for record in records:
             driver._write(topic, *(None if each is None else bytes.fromhex(each) for each in record))
     for topic, (position, times) in sample["offsets"].items():
-        driver._positions[topic, 0], driver._times[topic, 0] = position, times
+        driver._positions[topic, 0] = position
+        driver._times[topic, 0] = times
     if start == "snapshot":
-        place, changelog = ("test-t-changelog", 0), driver._log("test-t-changelog")[0]
+        place = ("test-t-changelog", 0)
+        changelog = driver._log("test-t-changelog")[0]
         (tmp_path / "test-t-changelog-0.snapshot").write_bytes(bytes.fromhex(sample["snapshot"]))
         snapshots = StateSnapshotManager(str(tmp_path), 1000, now_ms=lambda: NOW, fingerprints=lambda _: {})
         # Without a fingerprint it is used only if the log has lost its start.

@@ -121,7 +121,8 @@ def test_a_class_that_cannot_be_restored_is_reported(caplog, monkeypatch):
 
 
 def test_states_with_and_without_a_patch_are_read():
-    states, plain = ProcessorStates(KeyedStore(), "p", list), b"\x91\x91\x91\x07"
+    states = ProcessorStates(KeyedStore(), "p", list)
+    plain = b"\x91\x91\x91\x07"
     assert states.decoded(plain).state == [[7]]
     assert states.decoded(b"\xc1\x92\xc4\x04" + plain + b"\x81\0\x92\xa4list\x92\xa5tuple\x92\xc0\x07").state == [(7,)]
 

@@ -48,7 +48,12 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     rng = random.Random(seed)
     is_plain = seed % 2
     budget = MemoryBudget(limit, str(tmp_path))
-    store, model, expiries, log, committed, saved = KeyedStore(budget, packed=packed), {}, {}, [], {}, None
+    store = KeyedStore(budget, packed=packed)
+    model = {}
+    expiries = {}
+    log = []
+    committed = {}
+    saved = None
     committed_expiries = {}
 
     def some_key():
@@ -99,7 +104,8 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
             budget.committed()
             budget.enforce()
             assert store._map.memory_bytes == budget.used_bytes <= limit
-            committed, committed_expiries = dict(model), dict(expiries)
+            committed = dict(model)
+            committed_expiries = dict(expiries)
             assert store.view.page(b"", most=1000) == sorted(committed.items())
             if choice < 0.973:
                 taken = store.snapshot(len(log), "")

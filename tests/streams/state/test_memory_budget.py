@@ -49,7 +49,8 @@ class Store:
 def test_the_largest_stores_spill_until_the_reserve_is_free(
     limit_mib: int, sizes_mib: list[int], kept_mib: list[int], is_tight: bool
 ) -> None:
-    budget, stores = MemoryBudget(limit_mib * MIB), [Store(size * MIB) for size in sizes_mib]
+    budget = MemoryBudget(limit_mib * MIB)
+    stores = [Store(size * MIB) for size in sizes_mib]
     for store in stores:
         budget.add(store)
     budget.enforce()
@@ -57,7 +58,9 @@ def test_the_largest_stores_spill_until_the_reserve_is_free(
 
 
 def test_a_commit_visits_only_the_stores_that_have_changed() -> None:
-    budget, idle, busy = MemoryBudget(), Store(5), Store(7)
+    budget = MemoryBudget()
+    idle = Store(5)
+    busy = Store(7)
     budget.add(idle)
     budget.add(busy)
     budget.committed()
@@ -84,7 +87,8 @@ def test_a_keyed_store_estimates_at_least_its_memory_and_a_spill_frees_it(tmp_pa
             store.put(b"user-%010d" % number, b"%040d" % number)
         store.take_changes()
         budget.committed()
-        estimated, held = budget.used_bytes, tracemalloc.get_traced_memory()[0]
+        estimated = budget.used_bytes
+        held = tracemalloc.get_traced_memory()[0]
         budget.enforce()
         spilled = tracemalloc.get_traced_memory()[0]
     finally:
@@ -106,7 +110,8 @@ def test_the_estimate_of_aggregates_includes_a_copy_for_merging() -> None:
 def test_a_program_with_a_tight_budget_commits_few_records_at_a_time_and_spills(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    commit, fed_at_commits = StreamEngine.commit, {0}
+    commit = StreamEngine.commit
+    fed_at_commits = {0}
 
     def observed(engine: StreamEngine, now_ms: int) -> None:
         fed_at_commits.add(engine.fed["words"])

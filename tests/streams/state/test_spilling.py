@@ -34,7 +34,8 @@ from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshot
 from tests.streams.state.test_snapshot_manager import unchanged
 from tests.support.scale import seed_range
 
-PLACE, EXTENT = ("app-t-changelog", 0), ChangelogExtent(b"i" * 16, 0, 100)
+PLACE = ("app-t-changelog", 0)
+EXTENT = ChangelogExtent(b"i" * 16, 0, 100)
 
 
 class Sale(msgspec.Struct):
@@ -65,7 +66,9 @@ def test_results_and_queries_do_not_depend_on_the_budget(seed: int, monkeypatch:
     monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 2)
 
     def observed(memory_bytes: int) -> list[Any]:
-        app, rng, seen = program(), random.Random(seed), list[Any]()
+        app = program()
+        rng = random.Random(seed)
+        seen = list[Any]()
         driver = TestDriver(app, memory_bytes=memory_bytes)
         for step in range(5):
             for _ in range(12):
@@ -77,7 +80,8 @@ def test_results_and_queries_do_not_depend_on_the_budget(seed: int, monkeypatch:
                 driver.save()
             if step in (0, 3):
                 driver.restart()
-            recent, prices = app.view("recent"), app.view("prices")
+            recent = app.view("recent")
+            prices = app.view("prices")
             seen += [driver.read("out"), prices.rows(first=5), recent.get(sale.shop)]
             seen += [[row["n"] for row in recent.rows(by="n")], prices.get(sale.day, sale.price)]
             assert seen[-1] is not None
@@ -104,7 +108,8 @@ def test_an_interrupted_restore_leaves_no_store(tmp_path: Path) -> None:
         yield [(b"ka", b"1")]
         raise RestoreInterrupted
 
-    plan, budget = program().plan(), MemoryBudget(0, str(tmp_path))
+    plan = program().plan()
+    budget = MemoryBudget(0, str(tmp_path))
     engine = StreamEngine(plan, dict.fromkeys(plan.inputs, 1), lambda *_: None, memory=budget)
     operator = plan.operators["counted"]
     with pytest.raises(RestoreInterrupted):
@@ -198,14 +203,16 @@ def test_a_snapshot_that_cannot_be_written_leaves_no_links(tmp_path: Path, monke
 
 
 def test_the_stored_keys_and_values_stay_readable(tmp_path: Path) -> None:
-    at_5, window = bytes.fromhex("8000000000000005"), bytes.fromhex("8000000000000000")
+    at_5 = bytes.fromhex("8000000000000005")
+    window = bytes.fromhex("8000000000000000")
     store = KeyedStore()
     store.restore(
         [(b"m", b""), (b"ka", b"x" * (1 << 19)), (b"p\0\0\0\1a", b"y"), (b"ea", at_5 * 2), (b"x" + at_5 + b"a", b"")]
     )
     assert store.expire(4) == []
     assert store.expire(5) == [(b"a", b"x" * (1 << 19) + b"y")]
-    app, budget = App("test"), MemoryBudget(0, str(tmp_path))
+    app = App("test")
+    budget = MemoryBudget(0, str(tmp_path))
     app.stream("words", value=str).group_by_key().aggregate("counts", n=count())
     aggregator = Aggregator(app.plan().tables["counts"].what)
     disk = budget.open_disk(AggregateStore(aggregator))

@@ -27,7 +27,8 @@ CLASSES = {
     "model": lambda name: pydantic.create_model("State", **{name: (int, 0)}),
     "typed dict": lambda name: TypedDict("State", {name: int}, total=False),
 }
-Old, New = struct(("saldo", int | None, 0)), struct(("balance", int, 0))
+Old = struct(("saldo", int | None, 0))
+New = struct(("balance", int, 0))
 
 
 def edited(old, state, new, migrate=None, value_types=((), ())):

@@ -89,7 +89,8 @@ def _serial_order_problems(streams: list[list[Recorded]]) -> list[str]:
         for recorded in stream[1:]:
             places.setdefault(recorded.id, []).append((number, recorded))
             readers[number ^ 1, recorded.event.partner_version] += 1
-    versions, balances = [1] * len(streams), [OPENING_BALANCE] * len(streams)
+    versions = [1] * len(streams)
+    balances = [OPENING_BALANCE] * len(streams)
 
     def replay(id: str) -> bool:
         (payer, paid), _ = booked = sorted(places[id], key=lambda place: place[1].event.amount)

@@ -76,7 +76,8 @@ class WorkerProcess(ConnectApi):
     ) -> None:
         port = free_port()
         super().__init__(f"127.0.0.1:{port}")
-        self.file, self.log = directory / f"worker-{port}.json", directory / f"worker-{port}.log"
+        self.file = directory / f"worker-{port}.json"
+        self.log = directory / f"worker-{port}.log"
         self.file.write_text(json.dumps([{**settings, "listeners": f"http://{self.address}"}, *connectors]))
         self._command = [sys.executable, "-m", "moldau", "connect", "run", str(self.file), "-b", bootstrap]
         self.process: subprocess.Popen[bytes]

@@ -22,7 +22,8 @@ class Sites:
     """A rig for each site. Whatever `old` gets after the promotion stands for the records that a disaster loses."""
 
     def __init__(self, directory: Path, old: str, new: str) -> None:
-        self.old_address, self.new_address = old, new
+        self.old_address = old
+        self.new_address = new
         self.old, self.new = (ConnectRig(directory, Connection.build(address, "")) for address in (old, new))
         Admin(self.old.connection).create_topic("lines", 1, 1, {})
 

@@ -107,7 +107,8 @@ class FakeSearch(WebServer, SearchApi):
 
     def _bulk(self, body: bytes) -> Any:
         assert body.endswith(b"\n")
-        lines, items = map(json.loads, body.splitlines()), []
+        lines = map(json.loads, body.splitlines())
+        items = []
         for line in lines:
             ((kind, action),) = line.items()
             try:

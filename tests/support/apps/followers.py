@@ -22,5 +22,6 @@ def follower_of(
         return {name: fields.pop(name) for name in names if name in fields}
 
     selection = FileSelection(named, folders, **take(FileSelection._fields))
-    history, watched = ReadHistory(positions, **take(ReadHistory._fields)), fields.pop("watched", None)
+    history = ReadHistory(positions, **take(ReadHistory._fields))
+    watched = fields.pop("watched", None)
     return FileFollower(files, selection, history, FollowOptions(**fields), watched)

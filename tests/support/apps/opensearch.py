@@ -84,7 +84,8 @@ class OpenSearch(SearchApi):
             "OPENSEARCH_PATH_CONF": str(self._directory / "config"),
             "OPENSEARCH_TMPDIR": str(self._directory / "tmp"),
         }
-        log, home = self._directory / "out.log", self._prefix / _INSIDE
+        log = self._directory / "out.log"
+        home = self._prefix / _INSIDE
         with log.open("ab") as out:
             self._process = subprocess.Popen(
                 [home / "bin" / "opensearch"], cwd=home, env=environment, stdout=out, stderr=out, **self._user
@@ -105,7 +106,8 @@ class OpenSearch(SearchApi):
             self._process.wait()
 
     def _install(self) -> None:
-        directory, self._prefix = self._directory, _home()
+        directory = self._directory
+        self._prefix = _home()
         config = Path(shutil.copytree(_home() / _INSIDE / "config", directory / "config"))
         (config / "jvm.options").write_text(_JVM_OPTIONS)
         settings = {

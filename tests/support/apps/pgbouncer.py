@@ -19,7 +19,8 @@ from tests.support.waiting import wait_until
 @contextmanager
 def pgbouncer(postgresql: PostgreSQL, directory: Path) -> Iterator[str]:
     """Yield the pooler's URL."""
-    port, settings = free_port(), directory / "pool.ini"
+    port = free_port()
+    settings = directory / "pool.ini"
     settings.write_text(
         f"[databases]\ndb = host=127.0.0.1 port={postgresql.port} dbname=postgres user=postgres\n"
         f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"

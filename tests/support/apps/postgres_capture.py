@@ -220,8 +220,10 @@ class Run:
         """The connector does nothing at a stop, so this is also what follows a crash."""
         self.stop()
         self.settings |= settings or {}
-        self.source, self._is_started = PostgresSource("test", self.settings), True
-        self.source.destinations, self.source.once = _Topics(self), once
+        self.source = PostgresSource("test", self.settings)
+        self._is_started = True
+        self.source.destinations = _Topics(self)
+        self.source.once = once
         if self.converter is not None:
             self._json = create_converter("JsonConverter", self.converter)
             self.source.converters = (self._json, self._json) if self.is_direct else None

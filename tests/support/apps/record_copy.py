@@ -29,7 +29,8 @@ def copied_rows(records: Iterable[SourceRecord], topic: str) -> Counter[str]:
     rows: list[tuple[Row, int | None]] = []  # each with the snapshot that saw it last
     applied = 0
     for record in records:
-        steps, mark = rename_steps(record), find_mark(record.headers)
+        steps = rename_steps(record)
+        mark = find_mark(record.headers)
         if record.topic != topic or (record.value is None and not (mark and mark.carrier)):
             continue
         for old, new in steps[applied:]:
@@ -38,7 +39,8 @@ def copied_rows(records: Iterable[SourceRecord], topic: str) -> Counter[str]:
                 row.update({} if new is None else {new: value})
         applied = len(steps)
         op, before, after = ((record.value or {}).get(name) for name in ("op", "before", "after"))
-        identity, kept = record.key or before, {}
+        identity = record.key or before
+        kept = {}
         same = [at for at, (row, _) in enumerate(rows) if identity and identity.items() <= row.items()]
         if op == "t":
             rows.clear()

@@ -24,7 +24,8 @@ class _Hooked:
     """Calls `hook` before each request and after it."""
 
     def __init__(self, store: ObjectStore, hook: Callable[[], None]) -> None:
-        self._store, self._hook = store, hook
+        self._store = store
+        self._hook = hook
 
     def __getattr__(self, name: str) -> Any:
         def request(*arguments: Any, **named: Any) -> Any:
@@ -54,7 +55,8 @@ class MemoryS3Sink(S3Sink):
 
 def started(store: ObjectStore, settings: Mapping[str, str], topic_id: str = "first") -> MemoryS3Sink:
     sink = MemoryS3Sink("lake", {**SETTINGS, **settings})
-    sink.store, sink.topic_ids = store, {"logs": topic_id}
+    sink.store = store
+    sink.topic_ids = {"logs": topic_id}
     sink.start()
     return sink
 

@@ -23,7 +23,10 @@ from tests.support.requirements import need, unavailable
 from tests.support.waiting import wait_until
 
 PACKAGE = "minio-server"
-BUCKET, ACCESS_KEY, SECRET_KEY, KMS_KEY = "lake", "moldau-tests", "moldau-tests-secret", "tests"
+BUCKET = "lake"
+ACCESS_KEY = "moldau-tests"
+SECRET_KEY = "moldau-tests-secret"
+KMS_KEY = "tests"
 
 _ENVIRONMENT = {
     "MINIO_ROOT_USER": ACCESS_KEY,
@@ -43,7 +46,8 @@ def _server() -> Path:
 def fetch() -> None:
     """Install it, unless it is there. Raises CalledProcessError or FileNotFoundError."""
     if not _server().exists():
-        home, channel = str(_server().parents[1]), ["-c", "conda-forge", "--override-channels"]
+        home = str(_server().parents[1])
+        channel = ["-c", "conda-forge", "--override-channels"]
         subprocess.run(["micromamba", "create", "-y", "-q", "-p", home, *channel, PACKAGE], check=True)
 
 

@@ -122,7 +122,8 @@ def _value(random: Random, schema: Schema) -> Any:
     if schema.type.startswith("int"):
         half = 1 << random.choice((4, int(schema.type[3:]))) - 1
         return random.randrange(-half, half)
-    items, at = schema.items or schema, _EPOCH + timedelta(milliseconds=_millis(random))
+    items = schema.items or schema
+    at = _EPOCH + timedelta(milliseconds=_millis(random))
     makers: dict[str, Callable[[], Any]] = {
         "struct": lambda: {name: _value(random, each) for name, each in schema.fields.items()},
         "array": lambda: [_value(random, items) for _ in range(random.randrange(3))],
@@ -166,7 +167,8 @@ def _record(random: Random, data: Callable[[], str | None]) -> dict[str, Any]:
 
 
 def _time_data(random: Random, settings: dict[str, str]) -> str | None:
-    pattern, field = settings["format"], settings["field"]
+    pattern = settings["format"]
+    field = settings["field"]
     # After Java has parsed the name of a zone, it writes in that zone.
     zone = "GMT" if settings["target.type"] == "string" else "PDT"
     kind: Any = random.choice(("string", "string", "string", "int64", "int32", *_TIMES))
@@ -181,10 +183,8 @@ def _time_data(random: Random, settings: dict[str, str]) -> str | None:
         old, new = random.choice((*changes, ("-0", "-"), ("-", "- "), ("1", "7"), ("Ma", "mA"), (":", ";")))
         value = value.replace(old, new, 1) + random.choice(("", "", "", " x"))
     if field:
-        value, schema = (
-            {"a": value, "b": None},
-            Schema("struct", fields={"a": schema, "b": Schema("int8", True, default=1)}),
-        )
+        value = {"a": value, "b": None}
+        schema = Schema("struct", fields={"a": schema, "b": Schema("int8", True, default=1)})
     return _written(value, schema, keeps_schema=keeps_schema)
 
 
@@ -198,7 +198,9 @@ def kafka_case(random: Random, name: str) -> Case:
     def some(**settings: str) -> dict[str, str]:
         return {key.replace("_", "."): value for key, value in settings.items() if random.random() < 0.5}
 
-    kind, fields, (regex, replacement) = name.partition("$")[0], names(), pick(_REWRITES)
+    kind = name.partition("$")[0]
+    fields = names()
+    regex, replacement = pick(_REWRITES)
     nulls = some(replace_null_with_default=pick(("true", "false")))
     paths = ("a", "b", "d.e", "a.b", "b.a.c", "`d.e`", "a.`d.e`", "`d.e`.a", "`a", "a.", "`a\\`.b`")
     literals = (*_TEXTS[:-1], "null", "007", "1.10", "1,2", "10:30", "2024-02-30", "v1.2", "a b", "1.0", "0.00001")
@@ -263,7 +265,8 @@ def _json_document(random: Random, depth: int = 0) -> Any:
 
 
 def _change_event(random: Random, row: Schema, make_row: Callable[[], Any], topic: str) -> dict[str, Any]:
-    text, number = Schema("string", optional=True), Schema("int64", optional=True)
+    text = Schema("string", optional=True)
+    number = Schema("int64", optional=True)
     row = structs.replace(row, optional=True, name=f"{topic}.Value")
     source = {"connector": text, "table": Schema("string", default="t"), "ts_ms": number, "lsn": number}
     transaction = Schema("struct", True, "event.block", {"id": Schema("string"), "total_order": Schema("int64")})

@@ -94,7 +94,9 @@ class Delivery:
         self.waits: list[TargetUnavailable] = []
         self.committed: dict[TopicPartition, int] = {}
         self.while_waiting: Callable[[], object] = lambda: None
-        sink.skips_bad_records, sink.once, sink.draining = tolerates, True, True
+        sink.skips_bad_records = tolerates
+        sink.once = True
+        sink.draining = True
         sink.topic_ids = {"logs": topic_id} if topic_id else {}
 
     def run(self, records: Sequence[SinkRecord]) -> Self:

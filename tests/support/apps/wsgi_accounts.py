@@ -13,7 +13,8 @@ from tests.support.apps.account_views import balances
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Deposit, Opened
 from tests.support.waiting import async_wait_until, wait_until
 
-TOPIC, SERVERS = os.environ["TOPIC"], os.environ["SERVERS"]
+TOPIC = os.environ["TOPIC"]
+SERVERS = os.environ["SERVERS"]
 store = SyncStore(TOPIC, EVENTS, bootstrap_servers=SERVERS)
 audit = SyncStore(f"{TOPIC}-audit", EVENTS, bootstrap_servers=SERVERS, keys="sqlite:///keys.db")
 
@@ -49,7 +50,8 @@ def subscribe() -> object:
 
 
 def project() -> object:
-    view, streams = Projection("balances", [balances]), []
+    view = Projection("balances", [balances])
+    streams = []
 
     @view.on(Opened)
     async def opened(database: Any, recorded: Recorded) -> None:

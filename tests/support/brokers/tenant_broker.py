@@ -33,7 +33,8 @@ class TenantBroker(BrokerProcess):
         self._site: Site | None = None
         for node in self._nodes:
             # A client that logs in by itself must not be sent to the relay, so it has another listener.
-            public, private = self.port if node is self._first else free_port(), free_port()
+            public = self.port if node is self._first else free_port()
+            private = free_port()
             self._routes[public] = private
             node.more_listeners += [f"SASL_PLAINTEXT://{HOST}:{free_port()}", f"RELAYED://{HOST}:{private}"]
             direct = f"PLAINTEXT://{node.bootstrap},{node.more_listeners[-2]}"

@@ -52,7 +52,8 @@ class ThreadedBroker(MoldauBroker):
     def like(cls, process: MoldauBroker) -> ThreadedBroker:
         """Return a broker with the folder, settings and listeners of a process that has not been started."""
         broker = cls(process.directory, process.configs)
-        broker.port, broker.more_listeners = process.port, process.more_listeners
+        broker.port = process.port
+        broker.more_listeners = process.more_listeners
         return broker
 
     @property
@@ -89,7 +90,8 @@ class ThreadedBroker(MoldauBroker):
     @contextmanager
     def frozen(self) -> Iterator[None]:
         """Block the broker's event loop. As after SIGSTOP, its connections stay open."""
-        is_frozen, thawed = threading.Event(), threading.Event()
+        is_frozen = threading.Event()
+        thawed = threading.Event()
         self._loop.call_soon_threadsafe(lambda: is_frozen.set() or thawed.wait())
         try:
             assert is_frozen.wait(START_S)
@@ -98,7 +100,8 @@ class ThreadedBroker(MoldauBroker):
             thawed.set()
 
     def _join(self, timeout_s: float) -> None:
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         assert thread is not None
         thread.join(timeout_s)
         self._log.close()

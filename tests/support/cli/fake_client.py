@@ -142,7 +142,8 @@ class FakeConsumer:
         on_assign: Callable[[Any, Any], None],
         on_revoke: Callable[[Any, Any], None] = lambda *_: None,
     ) -> None:
-        self._on_assign, self._on_revoke = on_assign, on_revoke
+        self._on_assign = on_assign
+        self._on_revoke = on_revoke
 
     def poll(self, timeout: float) -> FakeMessage | None:
         self._grow()

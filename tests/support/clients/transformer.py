@@ -25,7 +25,9 @@ from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
 from tests.support.workloads.transaction_history import Attempt, Outcome, output_value
 
-INPUT, OUTPUT, GROUP = "orders", "invoices", "billing"
+INPUT = "orders"
+OUTPUT = "invoices"
+GROUP = "billing"
 OUTPUT_PARTITIONS = 3
 AT_ONCE = 100
 EVERY_ABORT = 7  # one transaction of so many is aborted on purpose
@@ -43,7 +45,9 @@ class Transformer:
     """One transactional id, and the partitions that are its."""
 
     def __init__(self, bootstrap: str, name: str, partitions: Sequence[int], journal: TextIO) -> None:
-        self._name, self._partitions, self._journal = name, partitions, journal
+        self._name = name
+        self._partitions = partitions
+        self._journal = journal
         common: dict[str, Any] = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 200, "log_level": 0}
         self._producer = confluent_kafka.Producer({**common, "transactional.id": name, "linger.ms": 1})
         self._consumer = confluent_kafka.Consumer(
@@ -101,7 +105,8 @@ class Transformer:
     def _send(self, name: str, messages: Sequence[confluent_kafka.Message]) -> None:
         ends: dict[int, int] = {}
         for message in messages:
-            partition, offset = message.partition() or 0, message.offset() or 0
+            partition = message.partition() or 0
+            offset = message.offset() or 0
             value = output_value(name, partition, offset, message.value() or b"")
             self._producer.produce(OUTPUT, value, partition=offset % OUTPUT_PARTITIONS)
             ends[partition] = offset + 1

@@ -142,7 +142,9 @@ class StableReader(Worker):
 
     def __init__(self, broker: Reachable, topic: str = OUTPUT, partitions: int = OUTPUT_PARTITIONS) -> None:
         super().__init__("reader")
-        self._bootstrap, self._topic, self._partitions = broker.bootstrap, topic, partitions
+        self._bootstrap = broker.bootstrap
+        self._topic = topic
+        self._partitions = partitions
         self.reads: list[tuple[int, int, bytes]] = []
 
     def work(self) -> None:

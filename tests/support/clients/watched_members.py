@@ -50,7 +50,9 @@ class Watch:
 
     def hear(self, line: str) -> None:
         told = json.loads(line)
-        name, event, at = told["member"], told["event"], told["at"]
+        name = told["member"]
+        event = told["event"]
+        at = told["at"]
         with self._lock:
             owned = self.owned.setdefault(name, {})
             if event == "given":

@@ -99,7 +99,8 @@ class Tab:
 
     def assert_quiet(self) -> None:
         """No error in the console since the last call."""
-        errors, self.errors = self.errors, []
+        errors = self.errors
+        self.errors = []
         assert errors == []
 
 

@@ -111,7 +111,8 @@ def skipping_sink(around: Surroundings, name: str, directory: Path) -> Iterator[
     for value in ("1", "secret, not JSON", "3"):
         producer.produce(name, value)
     producer.flush()
-    client, written = ConnectClient(around.connect), directory / name
+    client = ConnectClient(around.connect)
+    written = directory / name
     config = {
         "connector.class": "tests.support.apps.connectors:JsonLines",
         "topics": name,

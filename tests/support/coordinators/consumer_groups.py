@@ -34,7 +34,8 @@ class Consumers(Groups):
 
     def learn(self, image: MetadataImage) -> None:
         """The metadata is another."""
-        before, self.image = self.image, image
+        before = self.image
+        self.image = image
         self.coordinator.on_image(image, before)
         self.coordinator.partitions = len(self.logs)
 
@@ -88,7 +89,8 @@ class Member:
 
     def hear(self, answer: ConsumerHeartbeatResult) -> None:
         if answer.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID):
-            self.epoch, self.owned = 0, {}
+            self.epoch = 0
+            self.owned = {}
         elif answer.error is ErrorCode.NONE:
             self.epoch = answer.epoch
             if answer.assignment is not None:

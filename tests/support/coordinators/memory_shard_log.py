@@ -63,7 +63,8 @@ class MemoryShardLog:
         return log
 
     def _settle(self, error: ErrorCode, concerns: Callable[[int], bool]) -> None:
-        waits, self._waits = self._waits, []
+        waits = self._waits
+        self._waits = []
         mine = [wait for wait in waits if concerns(wait[0])]
         self._waits = [wait for wait in waits if not concerns(wait[0])] + self._waits
         for _, then in mine:

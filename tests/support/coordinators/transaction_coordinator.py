@@ -54,7 +54,8 @@ class Transactions:
 
     def write_markers(self) -> None:
         """Those that wait are written now."""
-        due, self.due = self.due, []
+        due = self.due
+        self.due = []
         for answer in due:
             answer.complete(ErrorCode.NONE)
 

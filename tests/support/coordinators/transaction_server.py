@@ -31,7 +31,8 @@ from moldau.core.services.transactions.producer_ids import ProducerIdManager
 from tests.support.log.log_rig import LogRig
 from tests.support.metadata.images import EMPTY, with_topics
 
-TOPIC, PARTITIONS = "t", 3
+TOPIC = "t"
+PARTITIONS = 3
 # The coordinator's topic first: at a start it knows of transactions before their partitions are there.
 IMAGE = with_topics(NewTopic(TRANSACTIONS_TOPIC, 2, 1), NewTopic(OFFSETS_TOPIC, 1, 1), NewTopic(TOPIC, PARTITIONS, 1))
 LOG = LogConfig()
@@ -51,7 +52,8 @@ class TransactionServer:
 
     def _start(self) -> None:
         self._starts += 1
-        rig, clock = self.rig, self.rig.clock
+        rig = self.rig
+        clock = self.rig.clock
         self.replicas = ReplicaManager(1, LogManager([rig.directory]), lambda _image, _name: LOG)
         self.groups = GroupCoordinator(GroupConfig(), clock, lambda: "", self._soon)
         image = _since(IMAGE, self._starts)
@@ -145,5 +147,6 @@ def _since(image: MetadataImage, epoch: int) -> MetadataImage:
         topic._replace(partitions=tuple(each._replace(leader_epoch=epoch) for each in topic.partitions))
         for topic in image.topics_by_id.values()
     ]
-    by_id, by_name = {topic.id: topic for topic in topics}, {topic.name: topic for topic in topics}
+    by_id = {topic.id: topic for topic in topics}
+    by_name = {topic.name: topic for topic in topics}
     return MetadataImage(cluster_id=image.cluster_id, brokers=image.brokers, topics_by_id=by_id, topics_by_name=by_name)

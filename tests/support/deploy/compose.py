@@ -43,7 +43,9 @@ class Project:
     """The containers of some services. `client` is a container of the image in the host's network."""
 
     def __init__(self, network: Network, image: Image, services: dict[str, Service]) -> None:
-        self._network, self._image, self._services = network, image, services
+        self._network = network
+        self._image = image
+        self._services = services
         self.containers: dict[str, Container] = {}
         self.client = network.add("client", Spec(image, host_network=True))
 
@@ -115,7 +117,8 @@ class Project:
         return Mount(source, volume.get("read_only", False))
 
     def _wait_until_healthy(self, name: str) -> None:
-        service, container = self._services[name], self.containers[name]
+        service = self._services[name]
+        container = self.containers[name]
         if service["image"] == "moldau" and not service.get("healthcheck", {}).get("disable"):
             container.wait_until_healthy()
         elif service["image"].startswith("apache/kafka"):  # its check is a script of the vendor's image

@@ -91,7 +91,9 @@ class Container:
     """One container. `Network.add` creates it, and `start` runs its main process as process 1."""
 
     def __init__(self, name: str, number: int, spec: Spec, directory: Path, host: _Namespaces) -> None:
-        self.name, self.spec, self._host = name, spec, host
+        self.name = name
+        self.spec = spec
+        self._host = host
         self.address = HOST_ADDRESS if spec.host_network else f"10.89.0.{number}"
         self.log = directory / f"{name}.log"
         self._hosts = directory / f"{number}.hosts"

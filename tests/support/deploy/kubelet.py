@@ -23,7 +23,9 @@ from tests.support.waiting import wait_until
 
 MACHINES = ("north", "south")
 EXTERNAL_NAME = "external-dns.alpha.kubernetes.io/hostname"
-SYNC_PERIOD_S, RESTART_DELAY_S, TIMEOUT_S = 1.0, 10.0, 400.0
+SYNC_PERIOD_S = 1.0
+RESTART_DELAY_S = 10.0
+TIMEOUT_S = 400.0
 
 
 @dataclass
@@ -39,7 +41,9 @@ class Kubelet:
     """Acts only during `run_until` and `helm`. `exit_codes` lists those of each pod's containers, by the pod's name."""
 
     def __init__(self, api: ControlPlane, network: Network, image: Image) -> None:
-        self._api, self._network, self._image = api, network, image
+        self._api = api
+        self._network = network
+        self._image = image
         self._pods: dict[str, _Pod] = {}  # by uid
         self._synced_at = 0.0
         self.exit_codes: dict[str, list[int]] = defaultdict(list)
@@ -102,7 +106,8 @@ class Kubelet:
         self._api.request("POST", f"{CORE}/bindings", {"metadata": {"name": name}, "target": {"name": machine}})
 
     def _supervise(self, pod: Object, own: _Pod) -> None:
-        name, container = own.name, own.container
+        name = own.name
+        container = own.container
         if own.ended_at is None and not container.running:
             own.ended_at = time.monotonic()
             self.exit_codes[name].append(container.wait())
@@ -165,7 +170,8 @@ class Kubelet:
         self._network.set_addresses(addresses)
 
     def _start(self, pod: Object) -> _Pod:
-        name, security = pod["metadata"]["name"], pod["spec"]["securityContext"]
+        name = pod["metadata"]["name"]
+        security = pod["spec"]["securityContext"]
         (spec,) = pod["spec"]["containers"]
         volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
         mounts = {
@@ -173,10 +179,8 @@ class Kubelet:
             for mount in spec["volumeMounts"]
         }
         environment: dict[str, str] = {}  # filled below, when the pod's address is known
-        user, read_only = (
-            f"{security['runAsUser']}:{security['runAsGroup']}",
-            spec["securityContext"]["readOnlyRootFilesystem"],
-        )
+        user = f"{security['runAsUser']}:{security['runAsGroup']}"
+        read_only = spec["securityContext"]["readOnlyRootFilesystem"]
         container = self._network.add(
             pod["spec"].get("hostname", name),
             Spec(self._image, environment, mounts, user, security["fsGroup"], read_only),

@@ -19,7 +19,9 @@ from tests.support.security.certificates import OURS, authority, issued
 from tests.support.waiting import wait_until
 
 CHART = DEPLOY / "helm" / "moldau"
-NAMESPACE, RELEASE, NAME = "streaming", "my", "my-moldau"
+NAMESPACE = "streaming"
+RELEASE = "my"
+NAME = "my-moldau"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 CONTROLLERS = "statefulset,deployment,replicaset,daemonset,job,endpointslice,disruption,serviceaccount,garbagecollector"
 # The namespace reports a pod that is not "restricted" in the sense of the Pod Security Standards.
@@ -33,7 +35,8 @@ class ControlPlane:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._port, self._token = free_port(), secrets.token_hex()
+        self._port = free_port()
+        self._token = secrets.token_hex()
         self.url = f"https://127.0.0.1:{self._port}"
         self._tls = ssl.create_default_context(cadata=authority(OURS).certificate.decode())
         self._kubeconfig = directory / "kubeconfig"
@@ -94,7 +97,8 @@ class ControlPlane:
         return {"HOME": str(self._directory), "KUBECONFIG": str(self._kubeconfig)}
 
     def _start_server(self) -> None:
-        directory, etcd = self._directory, f"http://127.0.0.1:{free_port()}"
+        directory = self._directory
+        etcd = f"http://127.0.0.1:{free_port()}"
         pair = issued("kube-apiserver", "127.0.0.1")
         (directory / "server.key").write_bytes(pair.key)
         (directory / "server.crt").write_bytes(pair.certificate)
@@ -141,7 +145,8 @@ class ControlPlane:
 
     def _define_operator_kind(self, kind: str) -> None:
         """Define one of Prometheus Operator's kinds. We do not have its schema, so any content is accepted."""
-        group, plural = "monitoring.coreos.com", f"{kind.lower()}s"
+        group = "monitoring.coreos.com"
+        plural = f"{kind.lower()}s"
         schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
         versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
         spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": versions}

@@ -90,7 +90,9 @@ def _moldau(directory: Path, configs: dict[str, str], controller: str) -> Moldau
 
 def _kafka(directory: Path, configs: dict[str, str], controller: str) -> ApacheKafka:
     node = ApacheKafka(directory, configs)
-    node.controller_address, node.cluster_id, node.features = controller, CLUSTER_ID, SHARED_FEATURES
+    node.controller_address = controller
+    node.cluster_id = CLUSTER_ID
+    node.features = SHARED_FEATURES
     return node
 
 

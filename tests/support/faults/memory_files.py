@@ -38,7 +38,8 @@ class _Inode:
         return max(self.written, self.allocated)
 
     def write(self, data: Buffer, position: int) -> None:
-        content, end = self.content, position + len(data)
+        content = self.content
+        end = position + len(data)
         if position > len(content):
             content += bytes(position - len(content))
         content[position:end] = data
@@ -159,7 +160,8 @@ class MemoryFiles:
             content += bytes(size - len(content))
 
     def allocate(self, handle: int, size: int) -> None:
-        inode, room = self._inode(handle), self._room()
+        inode = self._inode(handle)
+        room = self._room()
         if room is not None and size - inode.taken > room:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         inode.allocated = size  # counted only: copies of so many zeros would slow every test down
@@ -399,7 +401,8 @@ def _parent(path: str) -> str:
 
 def _torn(inode: _Inode, dice: random.Random) -> bytes:
     """What a power loss may leave of a file: the synced bytes, and a torn part of what came after."""
-    durable, content = inode.durable, bytes(inode.content)
+    durable = inode.durable
+    content = bytes(inode.content)
     solid = durable.rstrip(b"\0")  # behind it is room for what comes
     if not content.startswith(solid) or len(content.rstrip(b"\0")) <= len(solid):
         return durable

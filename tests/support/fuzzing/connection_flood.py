@@ -59,7 +59,8 @@ class Barrage:
         self._selector.register(connection, selectors.EVENT_READ | selectors.EVENT_WRITE, shot)
 
     def _move(self, key: selectors.SelectorKey, events: int) -> None:
-        connection, shot = key.fileobj, key.data
+        connection = key.fileobj
+        shot = key.data
         assert isinstance(connection, socket.socket)
         try:
             if events & selectors.EVENT_WRITE and shot.left:

@@ -151,7 +151,8 @@ def lie_about_the_size(data: bytes, random: Random) -> bytes:
 
 
 def another_header(data: bytes, random: Random) -> bytes:
-    key, version = random.choice((0, 1, 18, 77, 500, -1, random.getrandbits(15))), random.randint(-1, 20)
+    key = random.choice((0, 1, 18, 77, 500, -1, random.getrandbits(15)))
+    version = random.randint(-1, 20)
     return data[:4] + struct.pack(">hh", key, version) + data[8:]
 
 

@@ -46,7 +46,8 @@ def dialogues(tokens: list[str], random: Random) -> Iterator[bytes]:
 
 def message(tokens: list[str], random: Random) -> bytes:
     """Something that a mechanism's client may say."""
-    user, nonce = random.choice(("alice", "bob", "", "a=2Cb", "\u00e9")), base64.b64encode(random.randbytes(9)).decode()
+    user = random.choice(("alice", "bob", "", "a=2Cb", "\u00e9"))
+    nonce = base64.b64encode(random.randbytes(9)).decode()
     proof = base64.b64encode(random.randbytes(random.choice((0, 31, 32, 64)))).decode()
     extension = random.choice(("", ",tokenauth=true", ",m=1", ",tokenauth=maybe"))
     pair = random.choice(("", "k=v\x01"))

@@ -43,7 +43,8 @@ def shots(contexts: list[ssl.SSLContext], random: Random) -> Iterator[bytes]:
 
 def stumble(address: tuple[str, int], context: ssl.SSLContext, question: bytes, random: Random) -> tuple[bytes, bool]:
     """A client that shakes hands and asks, with one of its flights mutated; what it was told, and whether one was."""
-    got, out = ssl.MemoryBIO(), ssl.MemoryBIO()
+    got = ssl.MemoryBIO()
+    out = ssl.MemoryBIO()
     client = context.wrap_bio(got, out, server_hostname="localhost")
     wrong_flight = random.randint(0, 4)
     told = b""

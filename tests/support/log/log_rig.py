@@ -38,7 +38,8 @@ class ManualWorker:
         done_works = 0
         while self.waiting and done_works < count:
             work, done = self.waiting.popleft()
-            result, failure = None, None
+            result = None
+            failure = None
             try:
                 result = work()
             except Exception as error:

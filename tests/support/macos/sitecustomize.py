@@ -31,9 +31,11 @@ MISSING = {
 }
 MISSING_IN_LIBC = ("prctl", "inotify_", "syncfs", "statx", "fallocate", "mallopt", "malloc_trim", "adjtimex")
 MISSING_FOLDERS = ("/proc/", "/sys/", "/dev/shm/")
-F_FULLFSYNC, O_EXLOCK = 51, 0x20
+F_FULLFSYNC = 51
+O_EXLOCK = 0x20
 SOCKET_PATH_MAX = 103
-OPEN_FILES_DEFAULT, OPEN_FILES_MAX = 256, 10240
+OPEN_FILES_DEFAULT = 256
+OPEN_FILES_MAX = 10240
 
 
 def check_path(path: object) -> None:
@@ -69,7 +71,8 @@ def checking_path(call: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def require_full_syncs() -> None:
-    real_fcntl, real_fsync = fcntl.fcntl, os.fsync
+    real_fcntl = fcntl.fcntl
+    real_fsync = os.fsync
 
     def control(handle: int, command: int, argument: Any = 0) -> Any:
         return real_fsync(handle) if command == F_FULLFSYNC else real_fcntl(handle, command, argument)
@@ -77,7 +80,9 @@ def require_full_syncs() -> None:
     def fsync(handle: int) -> None:
         raise AssertionError("fsync is not durable on macOS")
 
-    fcntl.F_FULLFSYNC, fcntl.fcntl, os.fsync = F_FULLFSYNC, control, fsync
+    fcntl.F_FULLFSYNC = F_FULLFSYNC
+    fcntl.fcntl = control
+    os.fsync = fsync
 
 
 def imitate_macos() -> None:

@@ -37,7 +37,8 @@ class DiskNode:
         random: Random | None = None,
         voter: VoterEndpoint | None = None,
     ) -> None:
-        files, clock = files or OsFiles(), SystemClock()
+        files = files or OsFiles()
+        clock = SystemClock()
         config = config or QuorumConfig()
         self.deferred = Deferred()
         self.random = random or Random()

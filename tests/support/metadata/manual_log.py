@@ -65,7 +65,8 @@ class ManualLog:
         header = list(HEADER.unpack_from(batch))
         assert header[0] == 0
         base = self.end_offset
-        header[0], header[2] = base, leader_epoch
+        header[0] = base
+        header[2] = leader_epoch
         self.stored[base] = HEADER.pack(*header) + batch[HEADER.size :]
         self.end_offset = RecordBatch(self.stored[base]).next_offset
         self.leader_epochs.assign(leader_epoch, base)
@@ -114,7 +115,8 @@ class ManualLog:
         """What a new process finds after everything written survived."""
         other = ManualLog()
         other.stored = dict(self.stored)
-        other.start_offset, other.end_offset = self.start_offset, self.end_offset
+        other.start_offset = self.start_offset
+        other.end_offset = self.end_offset
         other.synced_offset = self.end_offset
         other.leader_epochs = LeaderEpochCache(list(self.leader_epochs.entries))
         return other

@@ -62,7 +62,8 @@ def write_all(place: Place, login_port: int, name: str) -> str:
             _user(ask, who, stays=who.endswith("stays"))
         with Wire(place.nodes[1].host, login_port) as wire:
             assert sasl_logins.by_password(wire, "alice", "secret").error_code == 0
-            _, token = sasl_logins.new_token(wire), sasl_logins.new_token(wire)
+            _ = sasl_logins.new_token(wire)
+            token = sasl_logins.new_token(wire)
             expiry = expire_delegation_token.ExpireDelegationTokenRequest(token.hmac, -1)
             assert wire.call(expiry, expire_delegation_token.ExpireDelegationTokenResponse, 2).error_code == 0
         update(ask, GROUPS, 0, SAFE)
@@ -78,7 +79,8 @@ def write_all(place: Place, login_port: int, name: str) -> str:
 def _partitions(ask: ClusterAsk) -> None:
     """Two more brokers come and go, and a partition of theirs goes through all that can change of one."""
     spare, lost = (ask.name(each).encode()[-16:].rjust(16, b"-") for each in ("spare", "lost"))
-    first, second = ask.pretend(), ask.pretend(log_dirs=[spare, lost], rack="far")
+    first = ask.pretend()
+    second = ask.pretend(log_dirs=[spare, lost], rack="far")
     topic = ask.placed([first.id, second.id], suffix="moves", min_insync_replicas="2")
     block = allocate_producer_ids.AllocateProducerIdsRequest(first.id, first.epoch)
     ask.controller().call(block, allocate_producer_ids.AllocateProducerIdsResponse, 0)
@@ -100,7 +102,8 @@ def _partitions(ask: ClusterAsk) -> None:
 
 def _user(ask: ClusterAsk, name: str, *, stays: bool) -> None:
     """A password, a right and a quota."""
-    scram, quotas = alter_user_scram_credentials, alter_client_quotas
+    scram = alter_user_scram_credentials
+    quotas = alter_client_quotas
     right = (ResourceType.TOPIC, "orders", 3, f"User:{name}", "*", 3, 3)  # literal; to read; allowed
 
     def quota(*, remove: bool) -> Any:

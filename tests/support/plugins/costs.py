@@ -34,11 +34,14 @@ class CostRecorder:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        cpu_before, wall_before, self._outcome = _cpu_seconds(), time.monotonic(), "passed"
+        cpu_before = _cpu_seconds()
+        wall_before = time.monotonic()
+        self._outcome = "passed"
         line_start = self._file.tell()
         self._file.write(f"0\t0\tfailed\t{item.nodeid}\n")  # this line stays if the process ends during the test
         result = yield
-        cpu_s, wall_s = _cpu_seconds() - cpu_before, time.monotonic() - wall_before
+        cpu_s = _cpu_seconds() - cpu_before
+        wall_s = time.monotonic() - wall_before
         self._file.seek(line_start)
         self._file.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{self._outcome}\t{item.nodeid}\n")
         return result

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-MOST_LOGS, TAIL_BYTES = 8, 4000
+MOST_LOGS = 8
+TAIL_BYTES = 4000
 
 _folder = pytest.StashKey[Path]()
 _started = pytest.StashKey[float]()

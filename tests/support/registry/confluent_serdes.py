@@ -47,7 +47,8 @@ def serialized(url: str, kind: str, topic: str, text: str, value: Any, **setting
 
 def deserialized(url: str, topic: str, records: list[Any]) -> list[Any]:
     """The values, with the logical types of Protobuf and JSON Schema as an application would convert them."""
-    context, values = SerializationContext(topic, MessageField.VALUE), []
+    context = SerializationContext(topic, MessageField.VALUE)
+    values = []
     with SchemaRegistryClient({"url": url}) as client:
         for data in records:
             schema = client.get_schema(int.from_bytes(data[1:5], "big"))

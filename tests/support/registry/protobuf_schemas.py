@@ -59,7 +59,8 @@ def text(schema_: Schema) -> str:
     for name, fields in schema_.items():
         lines.append(f"message {name} {{")
         for field in fields:
-            kind, label = field["type"], field["label"]
+            kind = field["type"]
+            label = field["label"]
             declared = f"f{field['number']} = {field['number']};"
             if label == "map":
                 lines.append(f"map<string, {kind}> {declared}")

@@ -9,7 +9,8 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequ
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.wire.connection import Wire
 
-ME, STRANGER = "127.0.0.1", "127.0.0.2"
+ME = "127.0.0.1"
+STRANGER = "127.0.0.2"
 SETTINGS = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
 TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 

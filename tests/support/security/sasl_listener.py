@@ -12,7 +12,8 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.security.sasl_logins import USERS
 
-ALICE, BOB = ("alice", "secret"), ("bob", "b")
+ALICE = ("alice", "secret")
+BOB = ("bob", "b")
 _KEY = "listener.name.sasl_plaintext"
 _SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
 

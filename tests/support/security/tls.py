@@ -47,7 +47,8 @@ def shake_hands(client: ssl.SSLContext, server: KeyAndCertificate, name: str) ->
         both.write(server.key + server.certificate)
         both.flush()
         context.load_cert_chain(both.name)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     ends = [
         client.wrap_bio(to_client, to_server, server_hostname=name),
         context.wrap_bio(to_server, to_client, server_side=True),

@@ -9,7 +9,8 @@ class Provider:
     """An identity provider that answers everybody with `answer`."""
 
     def __init__(self) -> None:
-        self.status, self.answer = 200, b'{"access_token": "t.o.k", "expires_in": 3600}'
+        self.status = 200
+        self.answer = b'{"access_token": "t.o.k", "expires_in": 3600}'
         self.asked: list[tuple[str, str]] = []
         provider = self
 

@@ -17,7 +17,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
-ISSUER, AUDIENCE = "https://login.example.org", "kafka"
+ISSUER = "https://login.example.org"
+AUDIENCE = "kafka"
 HOUR_S = 3600
 
 

@@ -14,7 +14,9 @@ class UserQueue(ExitStack):
 
     def __init__(self, site, user, topic=None):
         super().__init__()
-        self.site, self.user, self.group = site, user, new_name()
+        self.site = site
+        self.user = user
+        self.group = new_name()
         self.wire = self.connect()
         self.topic = wait_for_topic(self.wire, topic) if topic else new_topic(self.wire)
         configure_group(self.wire, self.group, {"share.auto.offset.reset": "earliest"})

@@ -219,7 +219,8 @@ def _recover(world: World, *, reader: bool = False) -> Generator[None, None, lis
 
 def intent(world: World, writer: int) -> Steps:
     for number in range(APPENDS):
-        id, done = f"{writer}-{number}", False
+        id = f"{writer}-{number}"
+        done = False
         while not done:
             found = world.versions(len(world.log))
             yield

@@ -83,7 +83,8 @@ class Life:
             self.check()
 
     def check(self) -> None:
-        log, index = self.log, self.conditional.index
+        log = self.log
+        index = self.conditional.index
         self.conditional.catch_up()
         self.model = [batch for batch in self.model if batch.end <= log.end_offset]
         expected = index_of(self.model)
@@ -101,13 +102,16 @@ class Life:
                 versions[key] = version
 
     def check_query(self, key: str) -> None:
-        dice, start = self.dice, self.log.start_offset
+        dice = self.dice
+        start = self.log.start_offset
         records = records_of(self.model, key)
         last = {batch: (version, offset) for version, offset, batch in records if offset >= start}
         kept = [each for each in records if each[2] in last]  # a partly deleted batch counts as a whole
         version, offset = records[-1][:2] if records else (0, -1)
-        after, upto = dice.randint(0, version), dice.choice([None, dice.randint(0, version + 1)])
-        limit, backwards = dice.choice([0, 1, 3, 100]), dice.random() < 0.5
+        after = dice.randint(0, version)
+        upto = dice.choice([None, dice.randint(0, version + 1)])
+        limit = dice.choice([0, 1, 3, 100])
+        backwards = dice.random() < 0.5
         id = dice.choice([batch.id or "" for batch in self.model] or [""])
         wanted = [batch for at, _, batch in kept if after < at <= (version if upto is None else upto)]
         first = {batch: at for at, _, batch in reversed(kept)}
@@ -177,7 +181,9 @@ class Life:
         if not self.sent:
             return
         id, sent = self.dice.choice(list(self.sent.items())[-4:])
-        offset, claims, stands = sent.offset, sent.claims, sent in self.model
+        offset = sent.offset
+        claims = sent.claims
+        stands = sent in self.model
         newest = heads(self.conditional.index, KEYS)
         last = {key: offset + number for number, (key, _) in enumerate(claims)}
         is_newest = all(newest.get(key.encode(), (0, -1))[1] == at for key, at in last.items())
@@ -240,7 +246,8 @@ class Life:
 
     def damage(self) -> None:
         """An index file is lost or torn while the broker is down."""
-        disk, directory = self.rig.disk, self.log.directory
+        disk = self.rig.disk
+        directory = self.log.directory
         names = disk.list(directory) if disk.exists(directory) else []
         runs = [name for name in names if name.startswith(STREAM_RUN_PREFIX)]
         if runs and not self.log.start_offset:
@@ -311,7 +318,8 @@ class OpenTransactionsDoNotHold(VersionIndex):
     __slots__ = ()
 
     def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
-        holders, self._holders = self._holders, {}
+        holders = self._holders
+        self._holders = {}
         try:
             return super().check_claims(claims, producer_id)
         finally:

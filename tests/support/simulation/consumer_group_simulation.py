@@ -62,13 +62,15 @@ class Reader:
         if self.asked is not None:
             if self.asked.waits:
                 return
-            asked, self.asked = self.asked, None
+            asked = self.asked
+            self.asked = None
             self.hear(asked)
             if self not in self.world.readers:
                 return
         says_owned = self.says_all or self.told is not None
         if self.told is not None:
-            self.reads, self.told = self.told, None
+            self.reads = self.told
+            self.told = None
         said: dict[str, Any] = {"owned": self.reads} if says_owned else {}
         if self.says_all:
             said |= {**self.wants, "rebalance_timeout_ms": 20_000}
@@ -80,7 +82,10 @@ class Reader:
         if not isinstance(answer, ConsumerHeartbeatResult):
             self.says_all = True  # the coordinator is elsewhere, or lost what it had appended
         elif answer.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND):
-            self.epoch, self.reads, self.told, self.says_all = 0, {}, None, True
+            self.epoch = 0
+            self.reads = {}
+            self.told = None
+            self.says_all = True
         elif answer.error is ErrorCode.FENCED_INSTANCE_ID:
             self.world.readers.remove(self)  # another has its instance: it gives up for good
         elif answer.error is not ErrorCode.NONE:
@@ -92,7 +97,8 @@ class Reader:
 
     def loses_its_answer(self) -> None:
         if self.asked is not None:
-            self.asked, self.says_all = None, True
+            self.asked = None
+            self.says_all = True
 
     def all_reads(self) -> set[tuple[bytes, int]]:
         return {(topic_id, index) for topic_id, each in self.reads.items() for index in each}
@@ -215,7 +221,8 @@ class World:
     def someone_wants_something_else(self) -> None:
         if self.readers:
             reader = self.random.choice(self.readers)
-            reader.wants, reader.says_all = self.wishes(), True
+            reader.wants = self.wishes()
+            reader.says_all = True
 
     def topics_change(self) -> None:
         name = self.random.choice(list(SIZES))
@@ -343,7 +350,8 @@ class World:
         return True
 
     def check_rest(self) -> None:
-        image, group = self.consumers.image, self.group()
+        image = self.consumers.image
+        group = self.group()
         members = {} if group is None else group.subscriptions
         read: list[tuple[str, int]] = []
         wanted: set[str] = set()

@@ -133,7 +133,8 @@ class RealController:
 
     def elect_uncleanly(self) -> None:
         """What the log tells an operator to do when the only eligible replica has lost records."""
-        wanted, best_leader = [(TOPIC, [0])], self.comparisons.best_leader
+        wanted = [(TOPIC, [0])]
+        best_leader = self.comparisons.best_leader
         self._replay(decide_elections(self._image, wanted, ElectionType.UNCLEAN, self._settings, best_leader).records)
 
     def reassign(self, _replicas: tuple[int, ...]) -> None:
@@ -271,7 +272,8 @@ class DamageSimulation(Simulation):
 
     def damage(self, node_id: int) -> None:
         """Flip a byte of a segment, truncate a segment, or remove one."""
-        dice, disk = self.dice, self.disks[node_id]
+        dice = self.dice
+        disk = self.disks[node_id]
         names = sorted(disk.list(PARTITION_DIRECTORY)) if disk.exists(PARTITION_DIRECTORY) else []
         segments = [f"{PARTITION_DIRECTORY}/{name}" for name in names if name.endswith(".log")]
         segments = [path for path in segments if disk.read_file(path)]
@@ -279,7 +281,8 @@ class DamageSimulation(Simulation):
             return
         path = dice.choice((segments[-1], dice.choice(segments)))
         content = bytearray(disk.read_file(path))
-        position, kind = dice.randrange(len(content)), dice.random()
+        position = dice.randrange(len(content))
+        kind = dice.random()
         if kind < 0.6:
             content[position] ^= 1 << dice.randrange(8)
             disk.write_file(path, bytes(content))

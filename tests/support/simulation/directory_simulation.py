@@ -31,7 +31,8 @@ from tests.support.log.log_rig import Heard
 from tests.support.simulation import partition_simulation
 
 SMALL: dict[str, Any] = {**partition_simulation.SMALL, "delete_retention_ms": 300}
-COMPACT, BOTH = ("compact",), ("compact", "delete")
+COMPACT = ("compact",)
+BOTH = ("compact", "delete")
 CONFIGS = (
     LogConfig(durability=SYNCED, **SMALL),
     LogConfig(durability=PAGE_CACHE, **SMALL),
@@ -156,7 +157,8 @@ class Lives(partition_simulation.Simulation):
         return self.dice.choice(list(self.partitions.values()))
 
     def _make(self, topic: str) -> None:
-        id, config = self._unique(16), self.dice.choice(CONFIGS)
+        id = self._unique(16)
+        config = self.dice.choice(CONFIGS)
         log = self.directories.create_log(topic, 0, id, config, b"")
         Heard(log)
         log.replica.mark_replicated(0)
@@ -222,7 +224,8 @@ class Lives(partition_simulation.Simulation):
         life = self._one()
         running = list(life.open_transactions())
         if running:
-            id, kind = self.dice.choice(running), self.dice.choice((ABORT, COMMIT))
+            id = self.dice.choice(running)
+            kind = self.dice.choice((ABORT, COMMIT))
             batch = build_marker((id, 0), 0, self.clock.wall_ms(), commit=kind == COMMIT)
             self._append_to(life, batch, Sent(0, 0, ProducerSequence(id, 0, -1), True, kind, [], batch))
 
@@ -244,7 +247,8 @@ class Lives(partition_simulation.Simulation):
 
     def _shorten(self) -> None:
         life = self._one()
-        log, least = life.log, max(life.log.start_offset, life.committed)
+        log = life.log
+        least = max(life.log.start_offset, life.committed)
         if log.writes.in_flight is None and not log.buffered_bytes and least < life.end:
             log.truncate_to(self.dice.randrange(least, life.end))
             life.sent = [each for each in life.sent if each.last < log.end_offset]
@@ -281,7 +285,8 @@ class Lives(partition_simulation.Simulation):
         ids = {topic: life.id for topic, life in self.partitions.items()}
         self.directories.rename_strays(lambda log: ids.get(log.topic) == log.topic_id)
         for topic, life in list(self.partitions.items()):
-            before, log = life.log, self.directories.get(topic, 0)
+            before = life.log
+            log = self.directories.get(topic, 0)
             kept = before.synced_offset if before.durable else 0
             promised = kept if power and not orderly else before.written_offset
             if log is None:
@@ -314,12 +319,14 @@ class Lives(partition_simulation.Simulation):
                 found = self._consumed(log, offset, stable)
                 if life.compacted:
                     assert set(found) <= set(expected), f"{topic}: aborted or unknown records"
-                    found, expected = _newest(found), _newest(expected)
+                    found = _newest(found)
+                    expected = _newest(expected)
                 assert found == expected, f"{topic} from {offset} to {stable}"
 
     def _consumed(self, log: PartitionLog, start: int, stable: int) -> list[Read]:
         """What a consumer of committed records makes of the answers to its fetches."""
-        offset, found = start, list[Read]()
+        offset = start
+        found = list[Read]()
         while offset < stable:
             piece = log.read(offset, self.dice.choice((1, 300, 2000)), upto=stable, at_least_one=True)
             assert not isinstance(piece, Refusal), (offset, piece)

@@ -269,7 +269,8 @@ class Simulation:
         if not replica.alive:
             return
         replica.seen = self._image
-        state, leading = self._partition, replica.leading
+        state = self._partition
+        leading = replica.leading
         if state.leader != replica.id or self._image.brokers[replica.id].epoch != replica.epoch:
             replica.leading = None
         elif leading is None or leading.epoch != state.leader_epoch:

@@ -157,7 +157,8 @@ class Simulation:
         )
 
     def ask(self, client: Client, kind: str, asked: Asked) -> None:
-        client.asked, client.kind = asked, kind
+        client.asked = asked
+        client.kind = kind
         self.given.append(asked)
 
     def time_passes(self) -> None:
@@ -203,10 +204,13 @@ class Simulation:
         static = [client for client in self.clients if client.instance is not None]
         if static:
             client = self.random.choice(static)
-            client.member, client.next, client.asked = "", "join", None
+            client.member = ""
+            client.next = "join"
+            client.asked = None
 
     def stranger_asks(self) -> None:
-        group, generation = self.random.choice(GROUPS), self.random.randrange(-1, 4)
+        group = self.random.choice(GROUPS)
+        generation = self.random.randrange(-1, 4)
         member = self.random.choice(["", "stranger", *(client.member for client in self.clients)])
         self.spoken_for.add((member, generation))
         self.given += [
@@ -261,7 +265,8 @@ class Simulation:
     def hear(self) -> None:
         for client in self.clients:
             if client.asked is not None and not client.asked.waits:
-                asked, client.asked = client.asked, None
+                asked = client.asked
+                client.asked = None
                 if not isinstance(asked.given, Pending) or asked.given.value is not None:
                     self.take(client, asked)
         for key, index, asked in self.open_commits:
@@ -278,7 +283,8 @@ class Simulation:
         if isinstance(asked.answer, JoinResult) and asked.error is ErrorCode.NONE:
             answer = asked.join
             assert not answer.members or answer.member_id == answer.leader, "members are for the leader only"
-            client.member, client.generation = answer.member_id, answer.generation
+            client.member = answer.member_id
+            client.generation = answer.generation
             client.protocol = answer.protocol or ""
             client.members = () if answer.skip_assignment else tuple(member.member_id for member in answer.members)
             client.next = "sync"
@@ -293,7 +299,8 @@ class Simulation:
         if error is ErrorCode.MEMBER_ID_REQUIRED:
             client.member = asked.join.member_id
         elif error in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID):
-            client.member, client.next = "", "join"
+            client.member = ""
+            client.next = "join"
         elif error in (ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION):
             client.next = "join"
         elif error in (ErrorCode.GROUP_MAX_SIZE_REACHED, ErrorCode.INCONSISTENT_GROUP_PROTOCOL):

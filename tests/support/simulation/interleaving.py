@@ -76,7 +76,8 @@ class Interleaving:
 
     def settle(self) -> None:
         """Everything that was begun comes to its end, undisturbed."""
-        rate, self.rate = self.rate, 0.0
+        rate = self.rate
+        self.rate = 0.0
         while self.calls or any(worker.waiting for worker in self.workers):
             while self.calls:
                 self.calls.popleft()()
@@ -102,7 +103,8 @@ class SteppedWorker:
 
     def run_one(self) -> None:
         work, done = self.waiting.popleft()
-        result, failure = None, None
+        result = None
+        failure = None
         self.busy = True
         try:
             result = work()
@@ -172,7 +174,8 @@ class SteppedProcess:
             if life != self._life:
                 raise Killed
 
-        self._work, self._heard = work(SteppedFiles(self._disk, step)), heard
+        self._work = work(SteppedFiles(self._disk, step))
+        self._heard = heard
 
     def kill(self) -> None:
         self._life += 1
@@ -182,7 +185,8 @@ class SteppedProcess:
         """The next item."""
         if self._busy or self._work is None:
             return
-        life, heard = self._life, self._heard
+        life = self._life
+        heard = self._heard
         self._busy = True
         try:
             item = next(self._work, None)

@@ -80,7 +80,8 @@ class Simulation:
 
     async def process(self, number: int) -> None:
         """With faults, it is killed and restarted now and then. A kill ends no transaction."""
-        scenario, random = self.scenario, self.kafka.random
+        scenario = self.scenario
+        random = self.kafka.random
         while True:
             source = scenario.source(self.kafka)
             streams = LocalStreams(source, ":memory:", source.wait_past)

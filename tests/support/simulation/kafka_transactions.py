@@ -56,7 +56,8 @@ class ModelKafka:
     """`fault_rate`: the probability of each kind of fault, per request."""
 
     def __init__(self, random: Random, partitions: int, fault_rate: float) -> None:
-        self.random, self.fault_rate = random, fault_rate
+        self.random = random
+        self.fault_rate = fault_rate
         self.logs: list[list[tuple[Transaction, StoredEvent | None]]] = [[] for _ in range(partitions)]
         self.watermarks = [0] * partitions
         self.transactions: list[Transaction] = []
@@ -162,7 +163,9 @@ class ModelSource:
     interruptions = 0
 
     def __init__(self, kafka: ModelKafka) -> None:
-        self.kafka, self.partitions, self.partition_of = kafka, len(kafka.logs), kafka.partition_of
+        self.kafka = kafka
+        self.partitions = len(kafka.logs)
+        self.partition_of = kafka.partition_of
 
     async def fetch(self, partition: int, offset: int) -> EventPage:
         return await self.kafka.call(lambda: self.kafka.page(partition, offset))
@@ -185,7 +188,8 @@ class ModelTransactions:
         self.current = await self.kafka.call(self.kafka.begin)
 
     async def produce(self, partition: int, batch: bytes) -> int:
-        kafka, own = self.kafka, self.current
+        kafka = self.kafka
+        own = self.current
         return await kafka.call(lambda: kafka.append(own, partition, batch), lambda _: kafka.replicated(partition))
 
     async def commit(self) -> None:

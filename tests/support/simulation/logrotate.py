@@ -74,7 +74,8 @@ class ClockedFiles:
         os.close(handle)
 
     def _stat(self, result: os.stat_result) -> FileStat:
-        stat, inode = file_stat(result), self._inodes.get(result.st_ino)
+        stat = file_stat(result)
+        inode = self._inodes.get(result.st_ino)
         return stat if inode is None else stat._replace(inode=inode.number)
 
     def _birth_us(self, file: int | str) -> int | None:
@@ -90,21 +91,27 @@ class Logrotate:
     def __init__(
         self, files: ClockedFiles, log: Path, mode: str, compression: str, olddir: str, *, dateext: bool
     ) -> None:
-        self._files, self._log, self._mode, self._compression, self._dateext = files, log, mode, compression, dateext
+        self._files = files
+        self._log = log
+        self._mode = mode
+        self._compression = compression
+        self._dateext = dateext
         self._archive = Path(os.path.normpath(log.parent / olddir))
         self._archive.mkdir(parents=True, exist_ok=True)
         self._rotations = 0
 
     def steps(self) -> Iterator[str]:
         """Rotate the log, with a pause after each step, whose name it yields."""
-        files, log = self._files, self._log
+        files = self._files
+        log = self._log
         if self._rotations and self._compression == "delay":
             yield from self._compress(self._rotation(1), _modified_ms(self._rotation(1)))
         for age, suffix in itertools.product(range(self._rotations, 0, -1), ["", ".gz"]):
             if not self._dateext and (path := Path(f"{self._rotation(age)}{suffix}")).exists():
                 path.rename(f"{self._rotation(age + 1)}{suffix}")
         self._rotations += 1
-        rotated, written_ms = self._rotation(1), _modified_ms(log)
+        rotated = self._rotation(1)
+        written_ms = _modified_ms(log)
         if self._mode.startswith("copy"):
             files.append(rotated, log.read_bytes())
             yield "copy"

@@ -203,10 +203,8 @@ class Simulation:
             records = []
             for delta in range(self.dice.randrange(1, 3)):
                 self._values += 1
-                key, value = (
-                    b"key-%d" % self.dice.randrange(KEYS),
-                    b"%d" % self._values + b"." * self.dice.randrange(90),
-                )
+                key = b"key-%d" % self.dice.randrange(KEYS)
+                value = b"%d" % self._values + b"." * self.dice.randrange(90)
                 records.append(Record(delta, self.clock.wall_ms(), key, value))
             offset = life.log.append(build_batch(records, producer=ProducerSequence(-1, -1, -1)), 0)
             assert offset == life.end, (offset, life.end)

@@ -81,7 +81,8 @@ class Machine:
     def restore(self, entries: Iterator[LogEntry]) -> None:
         values = [(value, entry.last_offset + 1) for entry in entries for value in entry.values]
         for value, end in values:
-            self.state, self.offset = int(value), end
+            self.state = int(value)
+            self.offset = end
         self._node.world.agreed(self.offset, self.state)
 
     def replay(self, entries: Iterable[LogEntry]) -> None:
@@ -255,7 +256,8 @@ class Node:
 
     def stop(self, *, power: bool) -> None:
         """End the process. Its connections break; after a loss of power nobody hears of that."""
-        guests, self._guests = self._guests, []
+        guests = self._guests
+        self._guests = []
         for asker, life, lost in guests:
             if not power:
                 self._answer_later(asker, life, lost)
@@ -308,7 +310,8 @@ class Node:
     def send(
         self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
-        world, other = self.world, self.world.nodes.get(to.port)
+        world = self.world
+        other = self.world.nodes.get(to.port)
         if other is None:
             self.later(1, partial(then, RequestFailure.REFUSED))
             return
@@ -377,9 +380,11 @@ class Thread:
 
     def _run(self, work: Work, done: DoneCallback) -> None:
         try:
-            result, error = work(), None
+            result = work()
+            error = None
         except (OSError, CorruptData) as problem:
-            result, error = None, problem
+            result = None
+            error = problem
         self._node.later(0, partial(done, result, error))
 
     def close(self) -> None:

@@ -59,7 +59,9 @@ from tests.support.metadata.fast_path_requests import as_read
 
 TOPIC, TOPIC_ID = "orders", bytes(range(16))  # the id of the first topic of that name
 LISTENER = "INTERNAL"
-FETCH_VERSION, PRODUCE_VERSION, LIST_VERSION = 18, 13, 11
+FETCH_VERSION = 18
+PRODUCE_VERSION = 13
+LIST_VERSION = 11
 
 DIRECTORY = DirectoryConfig(
     inline_write_bytes=800,
@@ -119,7 +121,8 @@ class SteppedWorker:
 
     def run_one(self) -> None:
         work, done = self.waiting.popleft()
-        result, failure = None, None
+        result = None
+        failure = None
         try:
             result = work()
         except Exception as error:
@@ -183,7 +186,8 @@ class Node:
         return self.directory.logs[TOPIC, 0]
 
     def see(self, image: MetadataImage) -> None:
-        before, self.image = self.image, image
+        before = self.image
+        self.image = image
         self.replicas.apply(image, before)
 
     def turn(self) -> None:
@@ -223,7 +227,8 @@ def _as_sent(answer: Any) -> Any:
                         piece.verify()
                         part.records = piece.read()
                     except CorruptData:  # a real connection is closed, and the next fetch gets this error
-                        part.records, part.error_code = None, ErrorCode.CORRUPT_MESSAGE
+                        part.records = None
+                        part.error_code = ErrorCode.CORRUPT_MESSAGE
                     piece.release()
     return answer
 
@@ -248,7 +253,8 @@ class Channel:
 
     def ask(self, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
         assert isinstance(request, AlterPartitionRequest | AssignReplicasToDirsRequest)
-        world, node = self._node.world, self._node
+        world = self._node.world
+        node = self._node
 
         def arrive() -> None:
             if node.id in world.cut_off:
@@ -274,7 +280,8 @@ class Sender:
 
     def reset(self) -> None:
         """The topic is another one, which knows nobody."""
-        self._batch, self._waiting = None, False
+        self._batch = None
+        self._waiting = False
         self._producer = self._producer._replace(sequence=0)
         self.sent = 0
 
@@ -422,7 +429,8 @@ class Controller:
 
     def assign_directory(self, request: AssignReplicasToDirsRequest) -> None:
         """A replica that is assigned to the LOST directory gives up leadership."""
-        id, state = request.broker_id, self.state
+        id = request.broker_id
+        state = self.state
         if request.broker_epoch != self.epochs.get(id) or id not in state.replicas:
             return
         for directory in request.directories:
@@ -606,7 +614,9 @@ class Simulation:
 
     def reset(self) -> None:
         """Everything that was true of the topic belongs to one that is gone."""
-        self.acknowledged, self.watermarks, self.committed = {}, {}, {}
+        self.acknowledged = {}
+        self.watermarks = {}
+        self.committed = {}
         self._checked = 0
         for sender in self.senders:
             sender.reset()
@@ -725,7 +735,8 @@ class Simulation:
         return {id: (-1, -1) if log is None else (log.start_offset, log.written_offset) for id, log in logs.items()}
 
     def in_harmony(self) -> bool:
-        state, ends = self.controller.state, set(self.ends().values())
+        state = self.controller.state
+        ends = set(self.ends().values())
         logs = [node.directory.logs.get((TOPIC, 0)) for node in self.nodes.values()]
         if any(log is None or log.end_offset > log.written_offset for log in logs):
             return False
@@ -744,7 +755,8 @@ class Simulation:
             partition = node.partition if node.alive else None
             if partition is None or partition.closed or partition.topic_id != self.controller.topic_id:
                 continue
-            epoch, committed = partition.leader_epoch, partition.high_watermark
+            epoch = partition.leader_epoch
+            committed = partition.high_watermark
             assert committed >= self.watermarks.get(epoch, 0), f"epoch {epoch}: the high watermark moved back"
             if committed > self.watermarks.get(epoch, 0):
                 self.watermarks[epoch] = committed

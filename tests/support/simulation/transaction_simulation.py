@@ -96,7 +96,8 @@ class Producer:
     """A client with a transactional id: one transaction after the other, until somebody else takes the id."""
 
     def __init__(self, world: Simulation, name: str) -> None:
-        self.world, self.name = world, name
+        self.world = world
+        self.name = name
         self.random = world.random
         self.new = self.random.random() < 0.6  # speaks the protocol of KIP-890
         self.id = self.epoch = -1
@@ -129,7 +130,8 @@ class Producer:
     def take(self, answer: Any) -> None:
         assert answer.producer_epoch <= state_machine.LAST_EPOCH, "nobody can go on in this epoch"
         if (answer.producer_id, answer.producer_epoch) != (self.id, self.epoch):
-            self.id, self.epoch = answer.producer_id, answer.producer_epoch
+            self.id = answer.producer_id
+            self.epoch = answer.producer_epoch
             self.sequences.clear()
 
     def insist(self, handler: Callable[..., Any], request: Any, version: int) -> Steps:

@@ -19,10 +19,14 @@ Place = tuple[str, int]
 
 COOLDOWN_MS = 6000
 CLOCK_ERROR_MS = 200  # between any two machines
-DISK_BYTES, DISK_LIMIT, DISK_FILL = 400_000, 0.8, 0.75
-TOLERANCE, TOLERANCE_BYTES = 0.1, 4000
+DISK_BYTES = 400_000
+DISK_LIMIT = 0.8
+DISK_FILL = 0.75
+TOLERANCE = 0.1
+TOLERANCE_BYTES = 4000
 # A move for bytes is required only if it gains this share of what it copies, and this many bytes.
-WORTHWHILE, WORTHWHILE_BYTES = 0.2, TOLERANCE_BYTES // 4
+WORTHWHILE = 0.2
+WORTHWHILE_BYTES = TOLERANCE_BYTES // 4
 BESIDE_HEALING = (Goal.FACTOR, Goal.DISK)
 FOR_BALANCE = (Goal.DISK, Goal.TOPIC_COUNT, Goal.BYTES, Goal.TRAFFIC, Goal.COUNT)
 
@@ -174,14 +178,19 @@ class RestingCluster:
         for place in sorted(self.settled):
             replicas = self.replicas[place]
             if giver in replicas and taker not in replicas and self.racks.keys() >= set(replicas):
-                racks, own, other = [self.racks[id] for id in replicas], self.racks[giver], self.racks[taker]
+                racks = [self.racks[id] for id in replicas]
+                own = self.racks[giver]
+                other = self.racks[taker]
                 if (own == other or racks.count(other) < racks.count(own)) and self._fits(place, taker):
                     yield place
 
     def _could_even_bytes(self, place: Place, giver: int, taker: int) -> bool:
         """By a move that keeps the topic's counts even, or by a swap within the topic."""
-        totals, topic, size = self._totals(), place[0], self.sizes[place]
-        gap, mean = totals[giver] - totals[taker], sum(totals.values()) / len(totals)
+        totals = self._totals()
+        topic = place[0]
+        size = self.sizes[place]
+        gap = totals[giver] - totals[taker]
+        mean = sum(totals.values()) / len(totals)
         if not self._outliers() & {giver, taker} or not totals[giver] > mean > totals[taker]:
             return False
         returned = [self.sizes[other] for other in self._movable(taker, giver) if other[0] == topic]

@@ -52,14 +52,16 @@ from tests.support.virtual_cluster.timeline import VirtualClock
 
 log = logging.getLogger("simulation")
 
-VOTERS, BROKERS_MAX = (1, 2, 3), 6
+VOTERS = (1, 2, 3)
+BROKERS_MAX = 6
 SINGLE = "single"
 FACTORS = {"triple": 3, "double": 2, SINGLE: 1, "_internal": 1}
 HEAL_AFTER_MS = 3000
 OUTAGE_MS = 7500  # a session, the time until a broker counts as gone, and some plans
 # The balancer waits for cooldowns, and for the space of deleted replicas. Then it needs a report and a plan.
 QUIET_MS = max(COOLDOWN_MS, DELETION_SLACK_MS) + 5000
-SET, DELETE = 0, 1
+SET = 0
+DELETE = 1
 
 BALANCER_SETTINGS = {
     "min.insync.replicas": "2",
@@ -334,12 +336,14 @@ class BalancedWorld(World):
 
     def _come_to_rest(self) -> None:
         """Until neither the partitions nor the disks change: a removed replica is deleted some time later."""
-        last, since_ms = None, 0.0
+        last = None
+        since_ms = 0.0
 
         def is_quiet() -> bool:
             nonlocal last, since_ms
             if last != (current := (self.partitions(), [self._disk(id).used() for id in self._up()])):
-                last, since_ms = current, self.timeline.now_ms
+                last = current
+                since_ms = self.timeline.now_ms
             return self.timeline.now_ms - since_ms >= QUIET_MS
 
         self.wait("the balancer comes to rest", is_quiet)
@@ -354,7 +358,8 @@ class BalancedWorld(World):
         return sum(log.size for log in logs if log is not None)
 
     def _check_balance(self) -> None:
-        partitions, up = self.partitions(), self._up()
+        partitions = self.partitions()
+        up = self._up()
         led = {place: state for place, state in partitions.items() if state.leader != NO_LEADER}
         # An operator's reassignment to the killed node waits for it, and is not the balancer's to end.
         settled = {place: state for place, state in led.items() if not state.adding and not state.removing}
@@ -379,7 +384,8 @@ class BalancedWorld(World):
 
 def run(seed: int, steps: int = 5) -> Counter[str]:
     """One schedule. Returns how often each kind of event happened."""
-    world, append = BalancedWorld(seed), MetadataWriter.append
+    world = BalancedWorld(seed)
+    append = MetadataWriter.append
 
     def checked_append(writer: MetadataWriter, records: Any) -> Any:
         before = writer.latest

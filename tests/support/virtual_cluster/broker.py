@@ -31,8 +31,10 @@ from tests.support.metadata.fast_path_requests import as_read
 from tests.support.virtual_cluster.network import Network
 from tests.support.virtual_cluster.timeline import Event, Timeline, VirtualClock, VirtualLoop, VirtualWorker, abandon
 
-CLIENTS, CONTROLLERS = "PLAINTEXT", "CONTROLLER"
-CLIENT_PORT, CONTROLLER_PORT = 9092, 9093
+CLIENTS = "PLAINTEXT"
+CONTROLLERS = "CONTROLLER"
+CLIENT_PORT = 9092
+CONTROLLER_PORT = 9093
 
 
 class VirtualEnvironment(NodeEnvironment):

@@ -35,7 +35,8 @@ from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceR
 from tests.support.virtual_cluster.network import ONCE, Network
 from tests.support.virtual_cluster.timeline import VirtualClock, VirtualLoop
 
-LISTENER, PORT = "PLAINTEXT", 9092
+LISTENER = "PLAINTEXT"
+PORT = 9092
 TIMEOUT_MS = 1500
 TRANSACTION_TIMEOUT_MS = 4000
 RETRY_S = 0.1
@@ -234,7 +235,8 @@ class TransactionalProducer(Client):
     """Writes transactions of some batches to one partition, and commits or aborts each; see `Ledger.transactions`."""
 
     async def live(self, partition: int) -> None:
-        name, number = f"t{self.id}", 0
+        name = f"t{self.id}"
+        number = 0
         while not self.ledger.stopping:
             producer = await self._begin(name)
             while producer is not None and not self.ledger.stopping:
@@ -352,7 +354,8 @@ class Committer(Client):
     async def verify(self, node: int, group: str) -> bool:
         """Whether the coordinator answered, with an offset that may be."""
         epoch = self.epoch_of(node)
-        ledger, topics = self.ledger, [OffsetFetchRequestTopics(topic_id=self.ledger.topic_id, partition_indexes=[0])]
+        ledger = self.ledger
+        topics = [OffsetFetchRequestTopics(topic_id=self.ledger.topic_id, partition_indexes=[0])]
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group, topics=topics)])
         answer = await self.ask(node, request, ONCE)
         if isinstance(answer, RequestFailure) or answer.groups[0].error_code:

@@ -431,7 +431,8 @@ def _run(world: World, steps: int) -> World:
 def run_power_cut(seed: int) -> World:
     """All machines lose power, one disk has a flipped bit, and they return in any order, soon enough."""
     world = World(seed, damaged=True)
-    random, machines = world.random, list(world.machines.values())
+    random = world.random
+    machines = list(world.machines.values())
     for machine in machines:
         machine.start()
     _admit_clients(world)

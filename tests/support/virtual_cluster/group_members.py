@@ -49,7 +49,8 @@ SETTINGS = {
     "group.consumer.min.heartbeat.interval.ms": "100",
     "group.consumer.heartbeat.interval.ms": "300",
 }
-LEAVING, STATIC_LEAVING = -1, -2
+LEAVING = -1
+STATIC_LEAVING = -2
 SUBSCRIPTION = b"\0\1" + codec.encoder(ConsumerProtocolSubscription, 1)(ConsumerProtocolSubscription([TOPIC]))
 MINE = b"\0\1" + codec.encoder(ConsumerProtocolAssignment, 1)(
     ConsumerProtocolAssignment([AssignedPartitions(TOPIC, [0])])
@@ -130,7 +131,8 @@ class ConsumerMember(Member):
     group = "consumers"
 
     async def belong(self, name: str) -> None:
-        epoch, owns = 0, False
+        epoch = 0
+        owns = False
         leaving = LEAVING if self.instance is None else STATIC_LEAVING
         while not self.ledger.stopping:
             leaves = epoch > 0 and self.random.random() < 0.03
@@ -195,7 +197,8 @@ class ClassicMember(Member):
         assignments = []
         if joined.leader == joined.member_id:
             assignments = [SyncGroupRequestAssignment(self.random.choice(joined.members).member_id, MINE)]
-        member_id, generation = joined.member_id, joined.generation_id
+        member_id = joined.member_id
+        generation = joined.generation_id
         synced = await self.ask_coordinator(
             SyncGroupRequest(
                 self.group,

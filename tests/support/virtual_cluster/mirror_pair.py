@@ -40,7 +40,9 @@ class Pair:
     def set_time(self, wall_ms: int) -> None:
         self.wall_ms = wall_ms
         for machine in self.machines.values():
-            machine.clock.speed, machine.clock.wall_offset_ms, machine.disk.now_ms = 1, wall_ms, wall_ms
+            machine.clock.speed = 1
+            machine.clock.wall_offset_ms = wall_ms
+            machine.disk.now_ms = wall_ms
 
     def stop(self, site: Site) -> None:
         for machine in site.machines.values():

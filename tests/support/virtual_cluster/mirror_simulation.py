@@ -167,7 +167,8 @@ class MirrorWorld:
         self.network.losses = min(self.network.losses, 0.01)
         self.seen: Counter[str] = Counter()
         self.source.pause = self.copy.pause = self._pause
-        self.source.timeline.watch, self.source.timeline.watch_every = self.source.look, 1
+        self.source.timeline.watch = self.source.look
+        self.source.timeline.watch_every = 1
         self._faults_left = 0  # how many of the next pauses may have a fault
         self._is_source_lost = False
         self._first_ends: dict[Key, int] = {}  # where the first committed batch of each copy ends
@@ -194,7 +195,9 @@ class MirrorWorld:
                 self.network.cut.add(self.random.choice((pair, pair[::-1])))
 
     def _disturb(self, steps: int) -> None:
-        source, copy, random = self.source, self.copy, self.random
+        source = self.source
+        copy = self.copy
+        random = self.random
         changes = (source.trim, source.trim, source.add_partitions, source.recreate, source.elect_unclean)
         self.network.calm = False
         for _ in range(steps):
@@ -274,7 +277,8 @@ class MirrorWorld:
     # -- the phases
 
     def mirror(self, steps: int) -> None:
-        source, copy = self.source, self.copy
+        source = self.source
+        copy = self.copy
         self._pause(1000)
         source.create_topic(TOPIC, 1, 3, {})
         source.create_topic(LOSSY_TOPIC, 1, 2, LOSSY_CONFIGS)

@@ -125,7 +125,8 @@ class Connection:
         self._hears: Callable[[], None] | None = None  # at the server, that the client is gone
 
     def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: float) -> None:
-        network, timeline = self.network, self.network.timeline
+        network = self.network
+        timeline = self.network.timeline
         awaited = _Awaited(then)
         self._awaited.append(awaited)
         self._at_client(timeline.now_ms + timeout_ms, self._expire, awaited)
@@ -177,7 +178,8 @@ class Connection:
 
     def _answered(self, server: Process, request: Any, awaited: _Awaited, answer: Any) -> None:
         """At the server: answers leave in the order of their requests."""
-        awaited.outcome, awaited.done = as_sent(request, answer), True
+        awaited.outcome = as_sent(request, answer)
+        awaited.done = True
         if self.closed:
             return
         network = self.network
@@ -186,7 +188,8 @@ class Connection:
                 return
             if each.outcome is None:
                 continue  # on its way
-            outcome, each.outcome = each.outcome, None
+            outcome = each.outcome
+            each.outcome = None
             if not network.passes(server.id, self.client.id):
                 if network.random.random() < 0.3:
                     self.close_later(network.delay())
@@ -221,13 +224,15 @@ class Connection:
             return
         self.closed = True
         self.tell_server()
-        awaited, self._awaited = self._awaited, deque()
+        awaited = self._awaited
+        self._awaited = deque()
         for each in awaited:
             self.client.loop.call_soon(each.then, why)
 
     def tell_server(self) -> None:
         """The client's end is closed. Without power it says nothing."""
-        network, server = self.network, self.server
+        network = self.network
+        server = self.server
         if self._hears is None or server in (None, _NOBODY) or f"node{self.client.id}" in network.silent:
             return
         if network.passes(self.client.id, server.id):

@@ -120,7 +120,8 @@ class VirtualJobs:
             running.switch(*outcome)
 
     def _work(self, job: Job, done: DoneCallback) -> None:
-        result, failure = None, None
+        result = None
+        failure = None
         try:
             result = job.run(self._bucket, self._process.disk)
             result = msgspec.json.decode(msgspec.json.encode(result), type=job.result)
@@ -133,7 +134,9 @@ class VirtualJobs:
         self._process.loop.call_soon(done, result, failure)
 
     def _request(self, call: Callable[[], Any], *, writes: bool = False, fault: str = "") -> Any:
-        service, random, running = self._service, self._process.random, getcurrent()
+        service = self._service
+        random = self._process.random
+        running = getcurrent()
         timeline = service.timeline
         self.on_step()
         if writes:
@@ -171,7 +174,8 @@ class VirtualJobs:
         self._request(partial(self._store.put, key, content), writes=True)
 
     def replace(self, key: str, content: bytes, version: str | None) -> Any:
-        service, fault = self._service, ""
+        service = self._service
+        fault = ""
         if key.endswith(MANIFEST) and self._process.id in service.stalling:
             service.stalling.remove(self._process.id)
             fault = "stalled"

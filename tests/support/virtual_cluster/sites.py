@@ -38,9 +38,13 @@ class Site(World):
         super().__init__(seed)
         first_id = 1
         if beside is not None:
-            self.random, self.timeline, self.network, first_id = beside.random, beside.timeline, beside.network, 11
+            self.random = beside.random
+            self.timeline = beside.timeline
+            self.network = beside.network
+            first_id = 11
         self.timeline.watch = lambda: None
-        self.size, self.is_transformed = size, False
+        self.size = size
+        self.is_transformed = False
         self.machines = {id: Machine(self, id) for id in range(first_id, first_id + size)}
         self._common = {**SETTINGS, "moldau.cluster.id": uuid_text(bytes([first_id] * 16)), **settings}
         self._client_ids = itertools.count(100 * first_id)
@@ -133,7 +137,8 @@ class SiteControl:
     """The `MirrorControl` for a simulated site."""
 
     def __init__(self, site: Site) -> None:
-        self.status, self.alter = site.status, site.alter
+        self.status = site.status
+        self.alter = site.alter
         self._site = site
         self._waits = itertools.count()
 

@@ -213,7 +213,8 @@ class StoreWorld(World):
                 self.refused.discard(id)
             else:
                 id = f"t{len(self.transfers)}"
-                self.transfers[id], self.open_ids[id] = bank.Transfer.draw(random, ACCOUNTS), None
+                self.transfers[id] = bank.Transfer.draw(random, ACCOUNTS)
+                self.open_ids[id] = None
             self.outcomes[await self._transfer(store, id)] += 1
             await asyncio.sleep(random.choice((0, 0.02, 0.2, 0.5)))
 
@@ -247,7 +248,8 @@ class StoreWorld(World):
         self.history = [recorded async for recorded in store.read_all() if recorded.event.amount]
 
     def disturb_client(self) -> None:
-        random, loop = self.random, self.random.choice(self.running)
+        random = self.random
+        loop = self.random.choice(self.running)
         action = random.random()
         if action < 0.35:
             loop.ended = True
@@ -284,7 +286,8 @@ async def _until_done(call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
 
 @contextlib.contextmanager
 def _virtual_clients(world: StoreWorld) -> Iterator[None]:
-    random, timeline = world.random, world.timeline
+    random = world.random
+    timeline = world.timeline
     backoff._JITTER.seed(random.random())
     with (
         patch.object(retries, "_JITTER", random),
@@ -325,7 +328,8 @@ def run(seed: int, steps: int = 8) -> Counter[str]:
 
 
 def _run(world: StoreWorld, steps: int) -> None:
-    random, network = world.random, world.network
+    random = world.random
+    network = world.network
     world.has_mishaps = True
     world.running = [world.spawn(world.client) for _ in range(CLIENTS)]
     world.run(1500)

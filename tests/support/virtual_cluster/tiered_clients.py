@@ -24,7 +24,8 @@ class HistoryReader(Client):
     ledger: TieredLedger
 
     async def live(self) -> None:
-        random, ledger = self.random, self.ledger
+        random = self.random
+        ledger = self.ledger
         while not ledger.stopping:
             node = await self.leader(0) if random.random() < 0.8 else self.anybody()
             if node and ledger.end_offset:
@@ -37,9 +38,11 @@ class HistoryReader(Client):
 
     async def audit(self) -> None:
         """Read all that must be kept from the leader. It ends only if that succeeds."""
-        ledger, offset = self.ledger, 0
+        ledger = self.ledger
+        offset = 0
         while (offset := max(offset, ledger.deletable_offset)) < ledger.end_offset:
-            before, offset = offset, await self._fetch(await self._known_leader(), offset, 1 << 20)
+            before = offset
+            offset = await self._fetch(await self._known_leader(), offset, 1 << 20)
             await asyncio.sleep(0 if offset > before else RETRY_S)
         offset = self.random.randint(ledger.deletable_offset, ledger.end_offset)
         while ledger.end_offset and not await self._search(await self._known_leader(), offset):
@@ -126,7 +129,8 @@ class Retrier(IdempotentProducer):
         if not self._batch or 0 <= self._offset < ledger.deletable_offset:
             producer = await self._introduce()
             record = Record(0, self.clock.wall_ms(), None, b"retried/%d" % producer.id)
-            self._batch, self._offset = build_batch([record], producer=producer), -1
+            self._batch = build_batch([record], producer=producer)
+            self._offset = -1
         leader = await self.leader(0)
         response = await self._send(leader, 0, self._batch) if leader else RequestFailure.REFUSED
         if isinstance(response, RequestFailure) or response.error_code:

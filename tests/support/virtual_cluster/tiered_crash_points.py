@@ -13,7 +13,9 @@ from tests.support.virtual_cluster.tiered_simulation import TieredWorld
 
 Scenario = Callable[[TieredWorld], tuple[int, Callable[[], None]]]
 
-LEADER, FOLLOWER, SPARE = 1, 2, 3
+LEADER = 1
+FOLLOWER = 2
+SPARE = 3
 SEGMENT_BYTES = 1500
 AWAY_MS = 300
 OPERATION_MS = 800  # each operation ends within this time, with the deletion of its files

@@ -110,7 +110,8 @@ class TieredMachine(Machine):
 
     def crash_at(self, step: int, away_ms: float, *, power: bool, on_disk: bool = True) -> None:
         """Restart just before this step, counted from now. Without `on_disk`, only requests count."""
-        process, steps = self.process, itertools.count()
+        process = self.process
+        steps = itertools.count()
         if process is None:
             return
 
@@ -189,7 +190,8 @@ class TieredWorld(World):
             replica = node.replica(ledger.topic_id)
             if replica is None or node.process is None or node.process.loop.ended:
                 continue
-            own, committed = replica.log, replica.high_watermark
+            own = replica.log
+            committed = replica.high_watermark
             if committed > ledger.end_offset:
                 for batch in own.batches(max(ledger.end_offset, own.start_offset), committed):
                     ledger.note_committed(batch)
@@ -245,7 +247,8 @@ class TieredWorld(World):
         self.start_clients()
 
     def start_clients(self) -> None:
-        self.clients, self.ledger.stopping = [], False
+        self.clients = []
+        self.ledger.stopping = False
         self._admit(IdempotentProducer, lambda client: client.live(0))
         self._admit(TransactionalProducer, lambda client: client.live(0))
         self._admit(TransactionalProducer, lambda client: client.live(0))
@@ -297,7 +300,8 @@ class TieredWorld(World):
             self.wait("all replicas are in sync", lambda: not self._lag())
             latest = self.controller().latest.topics_by_name[TOPIC].partitions[0]  # a move may not be committed yet
             power = len(latest.replicas) > 1 and latest == self.partition()
-        victim, away_ms = self._victim(), random.choice(AWAY_MS)
+        victim = self._victim()
+        away_ms = random.choice(AWAY_MS)
         if random.random() < 0.3:
             victim.restart(away_ms, power=power)
         else:
@@ -353,7 +357,8 @@ class TieredWorld(World):
         self.assign(self._any_replicas())
 
     def trim(self) -> None:
-        ledger, leader = self.ledger, self.partition().leader
+        ledger = self.ledger
+        leader = self.partition().leader
         if leader > 0:
             offset = self.random.randint(ledger.deletable_offset, ledger.end_offset)
             ledger.deletable_offset = offset
@@ -389,7 +394,8 @@ class TieredWorld(World):
     def finish(self) -> None:
         """Everything works again. Then all records must be readable, and the bucket must become tidy."""
         self.network.heal()
-        self.service.faults, self.service.delays_ms = 0.0, (1,)
+        self.service.faults = 0.0
+        self.service.delays_ms = (1,)
         if not self.ledger.is_deleted:
             self.audit()
         self.run(max(LATE_MS))
@@ -435,14 +441,17 @@ class TieredWorld(World):
             return work
         if self.controller().image.config(*DELETIONS) or self.controller().image.config(*DELAYED):
             return "a deleted topic is not purged"
-        stored, listed = self.service.store.objects.keys() - {"cluster.json"}, ledger.listed_keys()
+        stored = self.service.store.objects.keys() - {"cluster.json"}
+        listed = ledger.listed_keys()
         if stored != listed:
             return f"the bucket has the unlisted objects {sorted(stored - listed)}, and lacks {sorted(listed - stored)}"
         return ""
 
     def _overdue_work(self) -> str:
-        state, ledger = self.partition(), self.ledger
-        leader, segments = self.log_of(state.leader), ledger.segments()
+        state = self.partition()
+        ledger = self.ledger
+        leader = self.log_of(state.leader)
+        segments = ledger.segments()
         for first in segments[:1]:
             start, end = first["base_offset"], first["end_offset"]
             if end <= leader.earliest_offset or ledger.is_expired(start, end, self.nodes[state.leader].clock.wall_ms()):

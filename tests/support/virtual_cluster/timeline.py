@@ -42,11 +42,13 @@ class Timeline:
         return self.at(self.now_ms + ms, Event(None, call, args))
 
     def run(self, until_ms: float) -> None:
-        heap, set_running = self._heap, asyncio._set_running_loop
+        heap = self._heap
+        set_running = asyncio._set_running_loop
         try:
             while heap and heap[0][0] <= until_ms:
                 self.now_ms, _, event = heapq.heappop(heap)
-                call, loop = event.call, event.loop
+                call = event.call
+                loop = event.loop
                 if call is None or (loop is not None and loop.ended):
                     continue
                 if loop is not None and loop.resumes_ms > self.now_ms:
@@ -188,7 +190,8 @@ class VirtualWorker:
         self._timeline.at(self._free_ms, Event(self._loop, self._run, (work, done)))
 
     def _run(self, work: Work, done: DoneCallback) -> None:
-        result, failure = None, None
+        result = None
+        failure = None
         try:
             result = work()
         except Exception as error:

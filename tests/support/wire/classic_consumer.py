@@ -48,7 +48,8 @@ class ClassicConsumer:
         if self.asked is not None:
             if self.asked.waits:
                 return
-            asked, self.asked = self.asked, None
+            asked = self.asked
+            self.asked = None
             self.hear(asked)
         if self.next == "join":
             if not self.is_cooperative:
@@ -67,7 +68,8 @@ class ClassicConsumer:
     def hear(self, asked: Asked) -> None:
         answer = asked.answer
         if isinstance(answer, JoinResult) and asked.error is ErrorCode.NONE:
-            self.member_id, self.generation = answer.member_id, answer.generation
+            self.member_id = answer.member_id
+            self.generation = answer.generation
             self.assignments = self.assign(answer.members)
             self.next = "sync"
         elif isinstance(answer, SyncResult):
@@ -82,9 +84,12 @@ class ClassicConsumer:
         elif asked.error is ErrorCode.MEMBER_ID_REQUIRED:
             self.member_id = asked.join.member_id
         elif asked.error in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID):
-            self.member_id, self.next, self.partitions = "", "join", []
+            self.member_id = ""
+            self.next = "join"
+            self.partitions = []
         elif asked.error is ErrorCode.ILLEGAL_GENERATION:
-            self.next, self.partitions = "join", []
+            self.next = "join"
+            self.partitions = []
         elif asked.error is not ErrorCode.NONE and not (asked.error.retriable and self.next == "beat"):
             self.next = "join"
 

@@ -66,7 +66,8 @@ def differences(cls: type[Any], definition: Definition) -> list[str]:
 
 def _within(versions: Versions, message: MessageSpec) -> Versions | None:
     """The part of a range in which the message exists; None if there is none."""
-    low, high = max(versions.low, message.versions.low), min(versions.high, message.versions.high)
+    low = max(versions.low, message.versions.low)
+    high = min(versions.high, message.versions.high)
     return Versions(low, high) if low <= high else None
 
 
@@ -127,7 +128,8 @@ def _default(field: FieldSpec) -> Any:
 
 def _kafkas_default(definition: Definition) -> Any:
     """The default that Kafka's generator gives a field, from what the definition says or leaves out."""
-    given, kind = definition.get("default", ""), definition["type"]
+    given = definition.get("default", "")
+    kind = definition["type"]
     if given is None or given == "null" or kind == "records":
         return None
     if kind.startswith("[]"):

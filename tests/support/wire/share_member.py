@@ -53,7 +53,10 @@ class ShareMember:
     """Reads one partition."""
 
     def __init__(self, wire, group, topic, partition=0):
-        self.wire, self.group, self.topic, self.partition = wire, group, topic, partition
+        self.wire = wire
+        self.group = group
+        self.topic = topic
+        self.partition = partition
         self.id = new_name()[-20:]
         self.epoch = self.session_epoch = 0
 

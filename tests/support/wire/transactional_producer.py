@@ -84,7 +84,9 @@ class Producer:
             InitProducerIdRequest(self.name, timeout_ms, **more), InitProducerIdResponse, version
         )
         if not answer.error_code:
-            self.id, self.epoch, self.sequence = answer.producer_id, answer.producer_epoch, 0
+            self.id = answer.producer_id
+            self.epoch = answer.producer_epoch
+            self.sequence = 0
         return answer
 
     def begin(self, version: int = 4, *, timeout_ms: int = 60_000) -> None:
@@ -136,7 +138,9 @@ class Producer:
     def end(self, *, commit: bool = True, version: int = 3) -> Any:
         answer = self.call(EndTxnRequest(self.name, self.id, self.epoch, commit), EndTxnResponse, version)
         if not answer.error_code and version >= EPOCH_SINCE:
-            self.id, self.epoch, self.sequence = answer.producer_id, answer.producer_epoch, 0
+            self.id = answer.producer_id
+            self.epoch = answer.producer_epoch
+            self.sequence = 0
         return answer
 
     def use_up_epochs(self, wire: Wire, left: int = 0) -> None:

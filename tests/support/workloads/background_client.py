@@ -26,7 +26,9 @@ class BackgroundClient:
         self.slowest_s = 0.0
         self.peak_bytes = 0
         self.failure: BaseException | None = None
-        self._broker, self._topic, self._hung_s = broker, topic, hung_s
+        self._broker = broker
+        self._topic = topic
+        self._hung_s = hung_s
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()

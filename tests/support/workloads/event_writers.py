@@ -26,7 +26,8 @@ async def write(store: Store, journal: int, number: int, name: str) -> None:
     done = 0
     while True:
         done += 1
-        stream, id = f"acc-{(number + done) % ACCOUNTS_COUNT}", f"{name}-{number}-{done}"
+        stream = f"acc-{(number + done) % ACCOUNTS_COUNT}"
+        id = f"{name}-{number}-{done}"
         while True:
             try:
                 appended = await store.handle(ACCOUNTS, stream, Deposit(1), id=id)

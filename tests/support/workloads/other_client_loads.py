@@ -21,7 +21,10 @@ class OtherProducer(Worker):
 
     def __init__(self, broker: Reachable, topic: str, partitions: int, name: str, pause_s: float = 0.002) -> None:
         super().__init__(name)
-        self._broker, self._topic, self._partitions, self._pause_s = broker, topic, partitions, pause_s
+        self._broker = broker
+        self._topic = topic
+        self._partitions = partitions
+        self._pause_s = pause_s
         self._sent: list[tuple[int, bytes]] = []
         self._offsets: dict[int, int] = {}
         self.refused: list[object] = []
@@ -29,7 +32,8 @@ class OtherProducer(Worker):
     def next_value(self) -> tuple[int, int, bytes]:
         """(number, partition, value) of the next record."""
         number = len(self._sent)
-        partition, value = number % self._partitions, b"%s %d" % (self.name.encode(), number)
+        partition = number % self._partitions
+        value = b"%s %d" % (self.name.encode(), number)
         self._sent.append((partition, value))
         return number, partition, value
 

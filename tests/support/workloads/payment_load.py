@@ -33,7 +33,9 @@ class PayingWorker(Worker):
 
     def __init__(self, broker: Reachable, topic: str, partitions: int, name: str) -> None:
         super().__init__(name)
-        self._broker, self._topic, self._partitions = broker, topic, partitions
+        self._broker = broker
+        self._topic = topic
+        self._partitions = partitions
         self.outcomes: list[Outcome] = []
         self.ended: list[str] = []
 

@@ -80,7 +80,10 @@ class IdempotentProducer(Worker):
 
     def __init__(self, broker: Reachable, topic: str, partitions: int, name: str, pause_s: float = PAUSE_S) -> None:
         super().__init__(name)
-        self._broker, self._topic, self._partitions, self._pause_s = broker, topic, partitions, pause_s
+        self._broker = broker
+        self._topic = topic
+        self._partitions = partitions
+        self._pause_s = pause_s
         # In the order of sending; the place of the acknowledgement is filled in by delivery reports.
         self._sent: list[tuple[int, bytes]] = []
         self._offsets: dict[int, int] = {}
@@ -107,7 +110,8 @@ class IdempotentProducer(Worker):
                 producer.poll(0.05)
                 continue
             number = len(self._sent)
-            partition, value = number % self._partitions, b"%s %d" % (self.name.encode(), number)
+            partition = number % self._partitions
+            value = b"%s %d" % (self.name.encode(), number)
             self._sent.append((partition, value))
             producer.produce(self._topic, value, partition=partition, on_delivery=self._report(number))
             producer.poll(0)
@@ -141,7 +145,9 @@ class RawProducer(Worker):
 
     def __init__(self, broker: BrokerProcess, topic: str, partition: int, name: str) -> None:
         super().__init__(name)
-        self._broker, self._topic, self._partition = broker, topic, partition
+        self._broker = broker
+        self._topic = topic
+        self._partition = partition
         self._sends: list[Send] = []
 
     def work(self) -> None:
@@ -184,7 +190,9 @@ class CommittingConsumer(Worker):
 
     def __init__(self, broker: Reachable, topic: str, group: str, name: str) -> None:
         super().__init__(name)
-        self._broker, self._topic, self._group = broker, topic, group
+        self._broker = broker
+        self._topic = topic
+        self._group = group
         self.reads: list[tuple[int, int, bytes]] = []
         self.acknowledged: dict[int, int] = {}
         self.tried: dict[int, int] = {}

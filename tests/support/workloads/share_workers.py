@@ -15,9 +15,14 @@ from pathlib import Path
 
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer
 
-TOPIC, GROUP = "jobs", "workers"
+TOPIC = "jobs"
+GROUP = "workers"
 CLIENT = {"log_level": 0, "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200}
-POLLING, DELIVERED, ACCEPTING, ACCEPTED, REJECTED = "polling", "delivered", "accepting", "accepted", "rejected"
+POLLING = "polling"
+DELIVERED = "delivered"
+ACCEPTING = "accepting"
+ACCEPTED = "accepted"
+REJECTED = "rejected"
 
 
 def verdict(job: int, delivery: int) -> AcknowledgeType:
@@ -28,7 +33,8 @@ def verdict(job: int, delivery: int) -> AcknowledgeType:
 
 
 def work(bootstrap: str, journal: str) -> None:
-    handle, parent = os.open(journal, os.O_WRONLY | os.O_APPEND), os.getppid()
+    handle = os.open(journal, os.O_WRONLY | os.O_APPEND)
+    parent = os.getppid()
 
     def note(event, messages=()):
         """A kill can cut a line short. It then lacks its full stop."""
@@ -92,7 +98,8 @@ class Workers:
         journal.touch()
         self._command = [sys.executable, __file__, bootstrap, str(journal)]
         self._journal = journal.open()
-        self._history, self._unfinished = History(), ""
+        self._history = History()
+        self._unfinished = ""
         self._processes = [subprocess.Popen(self._command) for _ in range(count)]
 
     def replace_one(self) -> None:

@@ -14,7 +14,10 @@ from moldau.client.net.broker_pool import BrokerPool
 from tests.support.waiting import wait_until
 
 PATIENCE_S = 60
-EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED = -2, -3, -4, -5
+EARLIEST = -2
+MAX_TIMESTAMP = -3
+EARLIEST_LOCAL = -4
+LATEST_TIERED = -5
 FIRST_MS = int(time.time()) * 1000 - 1_000_000
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0", "internal.segment.bytes": "8192"}
 QUICK_STAMPS = {"moldau.remote.storage.claim.interval.ms": "300"}  # after a restart, deletions wait for four stamps

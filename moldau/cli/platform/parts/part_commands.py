@@ -273,14 +273,16 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         inputs, name = check_faust(program, settings, once=spec.once)
         return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
     if is_sql_file(program):
-        result, has_state_dir = _check_sql(spec, program, settings), False
+        result = _check_sql(spec, program, settings)
+        has_state_dir = False
         if result.problems:
             return result, lambda _: 1
     else:
         require_streams_extra()
         with _blaming(f"{spec.name}.app"):
             app = load(program)
-            result, has_state_dir = _check_app(app), "state.dir" in app.settings
+            result = _check_app(app)
+            has_state_dir = "state.dir" in app.settings
     import_module("moldau.streams.runtime.process")
     if not has_state_dir:
         settings.setdefault("state.dir", os.path.join(spec.state, "streams"))

@@ -137,7 +137,8 @@ class PartProcess(ChildProcess):
         environment |= {"PYTHONUNBUFFERED": "1", VARIABLE: self._notifications.address, **self.spec.environment}
         silent = subprocess.DEVNULL
         self._guard = subprocess.Popen(_GUARD, stdin=subprocess.PIPE, stdout=silent, stderr=silent, process_group=0)
-        command, group = [*_COMMAND, self.spec.name, *map(str, descriptors)], self._guard.pid
+        command = [*_COMMAND, self.spec.name, *map(str, descriptors)]
+        group = self._guard.pid
         try:
             super().__init__(
                 command, stdout=output, stderr=output, env=environment, pass_fds=descriptors, process_group=group

@@ -112,7 +112,8 @@ class SupervisedPart(ProcessSupervisor):
             # Report a run that was interrupted before the end of its input. This does not apply to a user's service,
             # which counts as finished whenever it exits with 0.
             if is_partial and not self.error and self.spec.kind is not PartKind.SERVICES:
-                self.state, self.error = PartState.STOPPED, "stopped by a signal before the end of its input"
+                self.state = PartState.STOPPED
+                self.error = "stopped by a signal before the end of its input"
                 return -signal.SIGTERM
         self.state = PartState.STOPPED if self.error else PartState.FINISHED
         return (self.process.exit_code or 1) if self.error else 0
@@ -137,7 +138,8 @@ class SupervisedPart(ProcessSupervisor):
     def _should_restart(self, delay_s: float) -> bool:
         """Record that the process has ended, tell the user, and return whether to restart it."""
         if self._has_passed_check and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
-            self.state, self.error = PartState.FINISHED, ""
+            self.state = PartState.FINISHED
+            self.error = ""
             self._note(f"{self.spec.name} has finished")
             return False
         self.state = PartState.RESTARTING

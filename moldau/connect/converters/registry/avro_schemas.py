@@ -139,7 +139,8 @@ class AvroSchemaWriter:
                 name = type_name(schema.parameters[_ENUM])
                 return self._known(name, schema) or {"type": "enum", **_named(name), "symbols": symbols}
             case "bytes" if schema.name and _FIXED_SIZE in schema.parameters:
-                name, size = type_name(schema.name), int(schema.parameters[_FIXED_SIZE])
+                name = type_name(schema.name)
+                size = int(schema.parameters[_FIXED_SIZE])
                 return self._known(name, schema) or {"type": "fixed", **_named(name), "size": size}
         return {"type": _PRIMITIVES[schema.type]}
 

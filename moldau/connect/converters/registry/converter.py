@@ -250,12 +250,14 @@ class _TopicWriter(Converter):
         schema = self._inferred or self._widen([value])
         row = inferred_struct.fitted(schema, value)
         if inferred_struct.OTHER_FIELDS in row and (wider := self._widen([value])) is not schema:
-            schema, row = wider, inferred_struct.fitted(wider, value)
+            schema = wider
+            row = inferred_struct.fitted(wider, value)
         return self._writer(schema)(row)
 
     def _widen(self, objects: Sequence[dict[str, Any]]) -> Schema:
         """Add the fields of these objects to the topic's inferred schema where possible, and return the schema."""
-        known, fields_max = self._inferred, self._owner.fields_max
+        known = self._inferred
+        fields_max = self._owner.fields_max
         if known is not None and (self._is_fixed or inferred_struct.widened(known, objects, fields_max) is known):
             return known
         # Start from the registry's latest version, because an earlier run or another connector may have added fields.
@@ -293,7 +295,8 @@ class _TopicWriter(Converter):
         owner = self._owner
         try:
             latest = self._latest(schema) if owner.follows_latest and self._write_as_is is None else None
-            convert, serialize = owner.mapper(schema), self._serializer(owner.schema_text(schema, latest))
+            convert = owner.mapper(schema)
+            serialize = self._serializer(owner.schema_text(schema, latest))
         # An invalid default value in the schema can raise these errors too.
         except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:
             what = f"the {'key' if owner.is_key else 'value'} schema for topic {self._topic}"
@@ -314,7 +317,8 @@ def _within(
     """
     if named is None or not named.fields or not isinstance(value, dict):
         return value, schema
-    kept, schemas = {}, {} if schema is None else dict(schema.fields)
+    kept = {}
+    schemas = {} if schema is None else dict(schema.fields)
     for name, field in (dict.fromkeys(schemas) | value).items():
         # Also omit a log line's level or time if its value is text but the schema expects a number. The schema's field
         # then means something else, and only happens to have the same name.

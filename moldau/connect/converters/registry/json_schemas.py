@@ -13,7 +13,8 @@ from moldau.connect.converters.registry.value_mapper import has_string_keys
 from moldau.connect.records import Schema, SchemaType
 from moldau.serialization.schemas.json_schema.documents import SchemaNode
 
-UNION, _ENUM = "io.confluent.connect.json.OneOf", "io.confluent.connect.json.Enum"
+UNION = "io.confluent.connect.json.OneOf"
+_ENUM = "io.confluent.connect.json.Enum"
 
 # Maps each Connect type to the values of the keywords "type" and "connect.type".
 _JSON_TYPES: dict[SchemaType, tuple[str, str | None]] = {
@@ -103,7 +104,8 @@ def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
     This is done only for objects that allow no additional properties, where removing a property would be an
     incompatible change. Properties that contain a `$ref` are not copied.
     """
-    schema, before = _not_null(schema), _not_null(before)
+    schema = _not_null(schema)
+    before = _not_null(before)
     if not isinstance(before, dict):
         return
     for key in ("items", "additionalProperties"):

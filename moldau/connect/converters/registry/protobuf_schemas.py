@@ -25,7 +25,9 @@ from moldau.serialization.schemas.protobuf.parser import is_repeated, is_require
 from moldau.serialization.schemas.protobuf.printer import json_name
 
 _SPACE = "io.confluent.connect.protobuf"
-UNION, ENUM, _TAG = f"{_SPACE}.Union", f"{_SPACE}.Enum", f"{_SPACE}.Tag"
+UNION = f"{_SPACE}.Union"
+ENUM = f"{_SPACE}.Enum"
+_TAG = f"{_SPACE}.Tag"
 _UNNAMED = "ConnectDefault"
 # The message that wraps a whole key or value of a logical type. Protobuf has no standard wrapper for these.
 ROOT_VALUE = "moldau.connect.Value"
@@ -177,7 +179,8 @@ class ProtobufSchemaWriter:
         message = None if before is None else before.message_type
         if schema.type == "map" and message is not None and is_map_entry(message):
             message = message.fields_by_name["value"].message_type
-        type_, options = self._type(item, message, nested), self._options(item)
+        type_ = self._type(item, message, nested)
+        options = self._options(item)
         if schema.type == "array":
             return f"repeated {type_}", options
         if schema.type == "map":
@@ -298,7 +301,8 @@ class ProtobufSchemaReader:
 
     def _with_unions(self, message: Any) -> dict[str, Schema]:
         """Return the schemas of a message's fields, with the members of each oneof grouped into a struct."""
-        unions, fields = union_fields(message, self._mapping), dict[str, Schema]()
+        unions = union_fields(message, self._mapping)
+        fields = dict[str, Schema]()
         for field, schema in zip(message.fields, self.fields(message).values(), strict=True):
             schema = structs.replace(schema, parameters={**schema.parameters, _TAG: str(field.number)})
             if (name := unions.get(field.name)) is None:
@@ -320,7 +324,8 @@ class ProtobufSchemaReader:
 
     def _type(self, field: Any, options: Mapping[str, str]) -> Schema:
         """Return the Connect schema of a single value of a Protobuf field."""
-        message, enum = field.message_type, field.enum_type
+        message = field.message_type
+        enum = field.enum_type
         if enum is not None:
             name = enum.full_name if self._mapping.enhanced else enum.name
             parameters = {ENUM: name, **{f"{ENUM}.{symbol.name}": str(symbol.number) for symbol in enum.values}}

@@ -33,7 +33,8 @@ class FieldMismatch(ValueError):
 
     def __init__(self, problem: str, path: str = "") -> None:
         super().__init__(f"{path}: {problem}" if path else problem)
-        self.problem, self.path = problem, path
+        self.problem = problem
+        self.path = path
 
 
 class ValueMapper(ABC):
@@ -49,7 +50,8 @@ class ValueMapper(ABC):
 
     def mapper(self, schema: Schema) -> Mapper:
         """Return a function that prepares a value for the serializer. A schema mismatch raises ValueError."""
-        convert, classes = self._converter(schema), _CLASSES[schema.type]
+        convert = self._converter(schema)
+        classes = _CLASSES[schema.type]
         if schema.scale is None:
             classes = (*classes, str)  # PostgreSQL's NaN and infinite decimals arrive as text
         optional = schema.optional
@@ -111,7 +113,8 @@ class ValueMapper(ABC):
         """Return a function that checks and maps each field of a struct, and names the field in errors."""
         written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
         fields = {name: (written.get(name, name), self.mapper(field)) for name, field in schema.fields.items()}
-        nulls, finish = dict.fromkeys(target for target, _ in fields.values()), self.struct(schema)
+        nulls = dict.fromkeys(target for target, _ in fields.values())
+        finish = self.struct(schema)
         # Required fields and fields with a default are processed even if the value lacks them. Other missing fields are
         # skipped. This saves time with inferred schemas, whose records lack most fields.
         always = {

@@ -45,10 +45,14 @@ class Backlog:
 
         A file is skipped while one of its rotated predecessors has unread lines, or is still being searched for.
         """
-        trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
+        trackers = self._context.trackers
+        searches = self._context.searches
+        now_ms = self._context.clock.now_ms
         blocks: list[LineBlock] = []
         unfinished: set[str] = set()  # logs whose newer files must wait for an unfinished older file
-        queue, self._queue, size = self._queue, [], 0
+        queue = self._queue
+        self._queue = []
+        size = 0
         for group, tracker in queue:
             if tracker not in trackers:
                 continue

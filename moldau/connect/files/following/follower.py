@@ -62,7 +62,8 @@ class FileFollower:
         self.notices = Notices()
         contents = GzipFiles(files)
         self.generations = FileGenerations(contents, MAX_GENERATIONS, history)
-        clock, trackers = PollClock(history.ran_ms), TrackedFiles(contents, files, options.open_files_max)
+        clock = PollClock(history.ran_ms)
+        trackers = TrackedFiles(contents, files, options.open_files_max)
         self._context = context = FollowContext(
             options, clock, self.notices, files, contents, self.generations, trackers, SearchSchedule()
         )
@@ -78,7 +79,8 @@ class FileFollower:
 
         If `scan_all` is False and change notifications are available, only the changed files are checked.
         """
-        self._context.clock.now_ms, self.has_scanned_all = now_ms, False
+        self._context.clock.now_ms = now_ms
+        self.has_scanned_all = False
         blocks = [] if self._is_scan_due() else self._backlog.read()
         if not blocks:
             changes = None if self._watched is None else self._watched.changes()
@@ -139,7 +141,9 @@ class FileFollower:
 
     def _read_all(self) -> list[LineBlock]:
         """Scan all selected files and return their new lines."""
-        clock, searches, once = self._context.clock, self._context.searches, self._context.options.once
+        clock = self._context.clock
+        searches = self._context.searches
+        once = self._context.options.once
         self.has_scanned_all = True
         for _ in range(3):  # retry, because files can move between the scan and the read
             if not once or clock.is_first_scan or searches.has_moved:
@@ -154,7 +158,8 @@ class FileFollower:
 
     def _read_changed(self, changes: Changes) -> list[LineBlock]:
         """Scan only the files that are reported to have changed, and return the new lines."""
-        clock, searches = self._context.clock, self._context.searches
+        clock = self._context.clock
+        searches = self._context.searches
         is_busy = changes.paths or self._backlog or self._scanner.detached or searches.is_any_due(clock.now_ms)
         if is_busy:
             self._scanner.scan(changes)
@@ -174,8 +179,11 @@ class FileFollower:
 
     def _finish_idle(self) -> list[LineBlock]:
         """Return the unterminated last lines that have waited long enough, and close idle files."""
-        trackers, now_ms, once = self._context.trackers, self._context.clock.now_ms, self._context.options.once
-        blocks, size = [], 0
+        trackers = self._context.trackers
+        now_ms = self._context.clock.now_ms
+        once = self._context.options.once
+        blocks = []
+        size = 0
         for tracker in list(trackers.by_id.values()):
             if not tracker.matched:
                 self._scanner.close_if_deleted(tracker)
@@ -209,8 +217,10 @@ class FileFollower:
         """Return whether a file's last line should be read now, although it has no line end."""
         if tracker.key.endswith(GZIP):  # An imported gzip file is complete.
             return True
-        options, now_ms = self._context.options, self._context.clock.now_ms
-        wait_ms, idle_ms = options.last_line_wait_ms, now_ms - tracker.active_ms
+        options = self._context.options
+        now_ms = self._context.clock.now_ms
+        wait_ms = options.last_line_wait_ms
+        idle_ms = now_ms - tracker.active_ms
         if options.once:
             return not wait_ms or tracker.age_ms(now_ms) >= wait_ms
         if idle_ms >= (IDLE_MS if wait_ms is None else wait_ms):

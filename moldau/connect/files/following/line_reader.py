@@ -127,7 +127,8 @@ class LineReader:
             return None
         if tracker.skip_to and (skipped := self._skip(tracker, handle)) is not None:
             return skipped
-        feed, limit = "\n".encode(tracker.encoding), self._context.options.line_max_bytes
+        feed = "\n".encode(tracker.encoding)
+        limit = self._context.options.line_max_bytes
         size = min(_READ_BYTES, limit)
         while True:
             data = self._unread(tracker, handle, size)
@@ -147,7 +148,8 @@ class LineReader:
         """Return the whole lines in `data` as a block, and advance the file's position past that block."""
         block = self._block_at(tracker, handle, data, newline)
         if block.long_line is not None:  # the first line is the last piece of an overlong line
-            block, tracker.exhausted = block.cut(1)[0], False
+            block = block.cut(1)[0]
+            tracker.exhausted = False
         block = self._advance(tracker, handle, block)
         tracker.long_line = None
         return block
@@ -186,7 +188,8 @@ class LineReader:
         Return a block that only marks the new position, or None if nothing was skipped.
         """
         feed = "\n".encode(tracker.encoding)
-        size, tracker.skip_to = tracker.skip_to - tracker.skip_to % len(feed), 0
+        size = tracker.skip_to - tracker.skip_to % len(feed)
+        tracker.skip_to = 0
         start = max(tracker.offset, size - _EDGE_BYTES)
         data = self._files.pread(handle, max(0, size - start), start)
         end = last_line_end(data, feed) or last_line_end(data, "\r".encode(tracker.encoding))
@@ -220,11 +223,14 @@ class LineReader:
 
         Leading NUL bytes are skipped. A writer without O_APPEND leaves them after a truncation.
         """
-        head, left_out = self._files.pread(handle, SAMPLE_BYTES, 0), self._context.notices.left_out
-        tracker.encoding, tracker.offset = self._encoding_of(head), 0
+        head = self._files.pread(handle, SAMPLE_BYTES, 0)
+        left_out = self._context.notices.left_out
+        tracker.encoding = self._encoding_of(head)
+        tracker.offset = 0
         width = len("\n".encode(tracker.encoding))
         if head.startswith(b"\0" * width):
-            files, is_plain = self._context.plain_files, not tracker.path.endswith(GZIP)
+            files = self._context.plain_files
+            is_plain = not tracker.path.endswith(GZIP)
             start = files.data_start(handle) if is_plain and isinstance(files, OsLogFiles) else 0
             while (data := self._files.pread(handle, _LONG_READ_BYTES, start)) and data.count(0) == len(data):
                 start += len(data)
@@ -276,7 +282,8 @@ class LineReader:
 
     def _last_line(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
         """Return the file's unterminated last line and advance past it, or return None if it cannot be read yet."""
-        block, options = self._unterminated(tracker, handle), self._context.options
+        block = self._unterminated(tracker, handle)
+        options = self._context.options
         if block is None or (options.once and self._files.fstat(handle).size != tracker.limit):
             return None
         may_grow = not tracker.key.endswith(GZIP) and tracker.age_ms(self._context.clock.now_ms) < IDLE_MS
@@ -304,7 +311,8 @@ class LineReader:
 
         At the first block, the file's content gets its id, the `generation`.
         """
-        generations, now_ms = self._context.generations, self._context.clock.now_ms
+        generations = self._context.generations
+        now_ms = self._context.clock.now_ms
         if tracker.generation is None:
             end = block.start + len(block.data)
             head = self._files.pread(handle, min(HEAD_BYTES, end), 0) if block.start else block.data[:HEAD_BYTES]
@@ -315,9 +323,12 @@ class LineReader:
             block = block._replace(generation=tracker.generation)
         if generations.checksums is not None:
             generations.checksums.add(block, self._files, handle)
-        tracker.position, tracker.held_line, tracker.searched_head = block.position(now_ms), None, b""
+        tracker.position = block.position(now_ms)
+        tracker.held_line = None
+        tracker.searched_head = b""
         tracker.line_ended = block.data.endswith("\n".encode(tracker.encoding))
-        tracker.offset, tracker.active_ms = tracker.position.end, now_ms
+        tracker.offset = tracker.position.end
+        tracker.active_ms = now_ms
         generations.remember(tracker.generation, tracker.position)
         return block
 

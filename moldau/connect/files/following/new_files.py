@@ -73,11 +73,13 @@ class NewFiles:
 
     def follow(self, path: str) -> None:
         """Start to follow a new file. Skip it if it is already tracked, or is a copy of a followed file."""
-        key, file_id = self._finder.key_of(path), self._finder.matched[path].id
+        key = self._finder.key_of(path)
+        file_id = self._finder.matched[path].id
         if file_id in self._context.trackers.by_id or self._is_copy(path, key):
             return
         self.track(path, file_id, key, None)
-        tracker, skips = self._context.trackers.by_id.get(file_id), self._context.options.skips_content
+        tracker = self._context.trackers.by_id.get(file_id)
+        skips = self._context.options.skips_content
         if tracker and not tracker.replaces_unread and skips and skips(tracker.stat, self._context.clock.is_first_scan):
             tracker.skip_to = tracker.stat.size
 
@@ -87,7 +89,8 @@ class NewFiles:
         If its content was read before, `generation` identifies that content, and reading resumes at the stored
         position. Otherwise reading begins at the start.
         """
-        context, now_ms = self._context, self._context.clock.now_ms
+        context = self._context
+        now_ms = self._context.clock.now_ms
         if (opened := self._open(path, key)) is None:
             return
         handle, stat = opened
@@ -103,8 +106,11 @@ class NewFiles:
             # The new file seems to be a copy of a deleted file that was never read, so read only the copy. The contents
             # may match only by coincidence, and the real copy may arrive later. The deleted file therefore stays
             # tracked until it is idle.
-            tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
-            original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
+            tracker.skip_to = max(tracker.skip_to, original.skip_to)
+            tracker.replaces_unread = True
+            original.offset = original.stat.size
+            original.skip_to = 0
+            original.exhausted = True
         context.trackers.add(tracker, handle)
         tracker.birth_us = context.generations.birth_of(handle)
         tracker.began_ms = now_ms if generation is None else context.generations.positions[generation].seen_ms
@@ -119,8 +125,11 @@ class NewFiles:
         `app.log` elsewhere begins with the content of the newest rotated file, that log is rotated into `old`. The
         contents must be compared, because copytruncate makes its copy before the log shows any sign of a rotation.
         """
-        context, (folder, name) = self._context, os.path.split(key)
-        files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
+        context = self._context
+        folder, name = os.path.split(key)
+        files = listings.of(folder).files
+        matched = self._finder.matched
+        now_ms = context.clock.now_ms
         rotations = [path for path in listings.of(folder).named_after(name) if is_usual_rotation(path, (key,))]
         newest = max(rotations, key=lambda path: files[path].modified_ns, default=None)
         if newest is None or files[newest].id in context.trackers.by_id:
@@ -138,7 +147,8 @@ class NewFiles:
 
         The earlier file must have had the same name, and must no longer be followed.
         """
-        context, generations = self._context, self._context.generations
+        context = self._context
+        generations = self._context.generations
         earlier: dict[str, list[str]] = {}  # the ids of files that are no longer followed, by file name
         for key, names in generations.by_key.items():
             if key not in self._finder.matched and not context.trackers.of(key):
@@ -164,7 +174,9 @@ class NewFiles:
 
         copytruncate makes such a copy just before it truncates the log.
         """
-        matched, trackers, clock = self._finder.matched, self._context.trackers, self._context.clock
+        matched = self._finder.matched
+        trackers = self._context.trackers
+        clock = self._context.clock
         stat = matched[path]
         if key.endswith(BACKUP_SUFFIX) and key.removesuffix(BACKUP_SUFFIX) in matched:
             key = key.removesuffix(BACKUP_SUFFIX)
@@ -197,7 +209,8 @@ class NewFiles:
         Return the id of the copied content (its generation), or None. The scan can miss such a rotation if it checked
         the original just before the original was truncated or compressed.
         """
-        generations, trackers = self._context.generations, self._context.trackers
+        generations = self._context.generations
+        trackers = self._context.trackers
         in_gzip: list[str] = []
         with suppress(OSError):
             gzip = self._context.plain_files.stat(path + GZIP)

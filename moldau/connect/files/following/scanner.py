@@ -57,7 +57,9 @@ class FileScanner:
 
         If `changes` is given, only the files that it affects are checked.
         """
-        context, matched, tracked = self._context, self._finder.matched, self._context.trackers.by_id
+        context = self._context
+        matched = self._finder.matched
+        tracked = self._context.trackers.by_id
         places, paths = self._finder.scan(changes)
         trackers = list(tracked.values()) if changes is None else self._concerned(places, paths, changes)
         retries = context.searches.retries(context.clock.now_ms)
@@ -97,7 +99,8 @@ class FileScanner:
             self._search(key, listings, retry=False, is_final=True)
         for file_id, path in places.items():
             if (known := tracked.get(file_id)) is not None:
-                known.path, known.matched = path, True
+                known.path = path
+                known.matched = True
         if self._searched:
             self._confirm_searches()
         for tracker in trackers if changes is not None else ():
@@ -138,7 +141,9 @@ class FileScanner:
 
         Their rotated files must be searched for.
         """
-        finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
+        finder = self._finder
+        clock = self._context.clock
+        known = self._context.generations.by_key
         # Stored positions may belong to files that are no longer selected, so leave these files out.
         if clock.is_first_scan:
             present = {*finder.matched, *map(finder.key_of, finder.matched), *self._context.trackers.by_key}
@@ -172,7 +177,8 @@ class FileScanner:
                 context.generations.set_closed(tracker.generation, closed=True)
             context.trackers.remove(tracker)
             return True
-        tracker.path, tracker.matched = place or tracker.path, place is not None
+        tracker.path = place or tracker.path
+        tracker.matched = place is not None
         # A log that changes after a long pause may have been copied, truncated, and rewritten with the same first
         # lines, as by a daily job. Searching for such a copy is expensive, so it is done only if few files are
         # followed.
@@ -186,7 +192,9 @@ class FileScanner:
         elif stat.size == tracker.stat.size or has_woken:
             touched.append(tracker)
         if stat != tracker.stat:
-            tracker.stat, tracker.active_ms, tracker.exhausted = stat, context.clock.now_ms, False
+            tracker.stat = stat
+            tracker.active_ms = context.clock.now_ms
+            tracker.exhausted = False
         if tracker.position is not None or tracker.held_line is not None:
             self._reader.verify(tracker)
         return moved or has_woken or tracker.position is None or tracker not in context.trackers
@@ -202,7 +210,8 @@ class FileScanner:
 
     def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
         """Return the stat of a tracked file outside the configured paths. Return None if the file is gone."""
-        files, handle = self._context.plain_files, self._context.trackers.handles.get(tracker.id)
+        files = self._context.plain_files
+        handle = self._context.trackers.handles.get(tracker.id)
         if handle is not None:
             self.detached.add(tracker.id)
         try:
@@ -219,7 +228,8 @@ class FileScanner:
         Return False if the file that was read last is missing and may have moved a moment ago. The caller must then
         search again, passing fresh `listings` and `is_final=True`.
         """
-        context, clock = self._context, self._context.clock
+        context = self._context
+        clock = self._context.clock
         context.searches.note_start(key)
         if key not in self._finder.matched and self._finder.owner_of(key) is None:
             self._new_files.note_olddir(key, listings)
@@ -247,8 +257,10 @@ class FileScanner:
         If a log's files moved during its search, an older file may have been missed. The log's unread files must then
         wait for another search, so that lines stay in order.
         """
-        context, listings = self._context, self._listings()
-        searched, self._searched = self._searched, {}
+        context = self._context
+        listings = self._listings()
+        searched = self._searched
+        self._searched = {}
         for key, search in searched.items():
             unread = [file for file in context.trackers.of(key) if file.generation is None and not file.exhausted]
             is_settled = not (unread or search.files.unreadable) or search.is_settled(listings)
@@ -265,7 +277,8 @@ class FileScanner:
 
     def _forget_gone(self, listings: DirectoryListings) -> None:
         """Periodically forget the positions of logs whose files have all been gone for `forget_ms`."""
-        context, now_ms = self._context, self._context.clock.now_ms
+        context = self._context
+        now_ms = self._context.clock.now_ms
         if now_ms < self._look_for_gone_ms:
             return
         self._look_for_gone_ms = now_ms + min(_LOOK_FOR_GONE_MS, context.options.forget_ms // 2)

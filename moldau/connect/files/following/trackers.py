@@ -121,7 +121,8 @@ class TrackedFiles:
 
     def is_deleted(self, tracker: TrackedFile) -> bool:
         """Return whether a tracked file has been deleted, but is still open."""
-        files, handle = self._plain_files, self.handles.get(tracker.id)
+        files = self._plain_files
+        handle = self.handles.get(tracker.id)
         if not tracker.matched and handle is not None and isinstance(files, OsLogFiles):
             with suppress(OSError):  # the next read reports errors, such as a stale NFS handle
                 return files.is_deleted(handle)

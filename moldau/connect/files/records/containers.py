@@ -30,7 +30,8 @@ Unwrap = Callable[[bytes], Fragment | None]  # parses a line, or returns None if
 
 _CRI = re.compile(rb"\0*+(\d{4}-\S{15,40}) std(out|err) ([PF])(?::\S*)?(?: |\Z)")
 _STREAMS = {b"out": "stdout", b"err": "stderr"}
-_EPOCH, _MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MS = timedelta(milliseconds=1)
 
 # Underscores can separate the parts, because Kubernetes does not allow them in names. Only the end of a path is
 # matched, because the log folder may be mounted anywhere.

@@ -155,7 +155,8 @@ class CsvHeaders:
 
     def _report(self, file: str, header: FileHeader, known: str) -> None:
         """Log anything unexpected about a new file's header. `known` is the previous file's header."""
-        cells, delimiter = header.parser.table.header.cells, header.parser.table.dialect.delimiter
+        cells = header.parser.table.header.cells
+        delimiter = header.parser.table.dialect.delimiter
         if delimiter != self._parser.table.dialect.delimiter:
             logger.info("The header of %s shows that its delimiter is %r", file, delimiter)
         if not header.line_starts:

@@ -56,7 +56,9 @@ class CsvRowAssembler(Assembler):
         such row.
         """
         table = self.table_of(block)
-        starts, first_open, index = [], None, 0
+        starts = []
+        first_open = None
+        index = 0
         while index < len(lines):
             starts.append(index)
             end = table.dialect.row_end(lines, index, table.width)

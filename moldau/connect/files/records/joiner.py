@@ -172,14 +172,16 @@ class RecordJoiner:
         An overlong line is read in several pieces, and only the first has the metadata. The later pieces inherit its
         stream and time.
         """
-        lines, unwrap = block.lines(), self.unwrap
+        lines = block.lines()
+        unwrap = self.unwrap
         if unwrap is None:
             yield from ((text, False, None, None, None) for text, _, _ in lines)
             return
         cut_off = -1 if block.data.endswith(block.feed) else lines[-1][1]
         last = file.blocks[-1][0] if file.blocks else block
         is_continued = last.generation == block.generation and last.start + len(last.data) == block.start
-        before, file.unfinished = file.unfinished if is_continued else None, None
+        before = file.unfinished if is_continued else None
+        file.unfinished = None
         for text, start, end in lines:
             fragment = unwrap(text) if before is None else (text, *before[1:])
             before = None
@@ -203,7 +205,9 @@ class RecordJoiner:
             record = Joined(number, number, stream, time_ms, attributes, now_ms, time_ms)
             file.records.append(record)
         else:
-            record.last, record.read_ms, record.last_ms = number, now_ms, time_ms
+            record.last = number
+            record.read_ms = now_ms
+            record.last_ms = time_ms
         record.fragments.append(text)
         record.size += len(text) + 1
         is_too_long = continues and record.size >= self.limits.line_bytes
@@ -253,13 +257,16 @@ class RecordJoiner:
             if state is not None and earlier.size + record.size <= self._multiline_bytes and not record.long_line:
                 earlier.lines.append(line)
                 earlier.state, earlier.size = state, earlier.size + record.size
-                earlier.last, earlier.read_ms, earlier.last_ms = record.last, record.read_ms, record.last_ms
+                earlier.last = record.last
+                earlier.read_ms = record.read_ms
+                earlier.last_ms = record.last_ms
                 return
             if state is not None and not record.long_line:
                 self.too_long(file.key, False)
             earlier.is_open = False
         record.lines.append(line)
-        record.state, record.is_open = self.rule.first(line), True
+        record.state = self.rule.first(line)
+        record.is_open = True
         file.multiline[record.stream] = record
 
     def _close(self, file: _File, stream: str | None) -> None:
@@ -292,7 +299,8 @@ class RecordJoiner:
         largest valid batch of at most `batch_size` records. If every valid batch exceeds `batch_size`, choose the
         smallest.
         """
-        count, reach = 0, -1
+        count = 0
+        reach = -1
         for number, record in enumerate(file.records):
             if record.first > reach:
                 if count and number > self.limits.batch_size:

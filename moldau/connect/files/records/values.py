@@ -96,7 +96,8 @@ class FileValues:
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         """Parse lines into record values, and split the values that exceed the byte limit `most`."""
-        texts, own = parser.without_blanks(texts), {"file": file, **self._node_field}
+        texts = parser.without_blanks(texts)
+        own = {"file": file, **self._node_field}
         if self.as_data:
             assert isinstance(parser, DataParser)
             rows = [(text, parser.data(text)) for text in texts]
@@ -116,7 +117,8 @@ class FileValues:
         metadata = self._pod_fields(file, len(records), most)
         fields.update(metadata)
         by_stream = {stream: fields | {"stream": stream} for stream in ("stdout", "stderr", None)}
-        texts, values = ["\n".join(record.lines) for record in records], []
+        texts = ["\n".join(record.lines) for record in records]
+        values = []
         for text, record in zip(texts, records, strict=True):
             own = by_stream[record.stream]
             if record.attributes:
@@ -188,7 +190,8 @@ class FileValues:
         To leave room for the text, a piece has only the standard log fields and the connector's own fields (`own`). To
         save time, the values of short lines are assumed to fit, unless `measure_all` is true.
         """
-        fitting, is_split = [], False
+        fitting = []
+        is_split = False
         short = -1 if measure_all else most // _GROWTH
         for text, value in zip(texts, values, strict=True):
             if len(text) <= short or oversized.size_of(value) <= most:

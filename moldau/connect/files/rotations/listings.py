@@ -67,7 +67,8 @@ class DirectoryListings:
             self._names[folder] = []
             with suppress(OSError):
                 self._names[folder] = self._files.list(folder)
-        names, stem = self._names[folder], os.path.splitext(name)[0]
+        names = self._names[folder]
+        stem = os.path.splitext(name)[0]
         later = (names[index] for index in range(bisect_left(names, stem), len(names)))
         alike = takewhile(lambda other: other.startswith(stem), later)
         return any(is_usual_rotation(os.path.join(folder, other), (path,)) for other in alike)

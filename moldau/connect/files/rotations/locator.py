@@ -26,7 +26,9 @@ class GenerationLocator:
     """Finds where each known file (generation) of a log is now, and starts to track it there."""
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles) -> None:
-        self._context, self._log, self._files = log.context, log, files
+        self._context = log.context
+        self._log = log
+        self._files = files
         # The current path of each known file that was found. It is None if the file is deleted but still open.
         self.paths: dict[str, str | None] = {}
         self.missing: str | None = None  # the id of the log's newest known file, if that file was not found
@@ -37,7 +39,8 @@ class GenerationLocator:
 
     def run(self, *, may_be_rotated: bool) -> None:
         """Find where the log's known files are now. Widen the search if the newest known file is missing."""
-        log, listings = self._log, self._log.listings
+        log = self._log
+        listings = self._log.listings
         is_nearby = listings.is_rotated_nearby(log.key)
         self._locate(wide=not is_nearby and may_be_rotated, finds_repeats=True)
         if self._lacks_last() and (log.exists or (not is_nearby and listings.is_rotated_nearby(log.key, wide=True))):
@@ -60,14 +63,16 @@ class GenerationLocator:
 
         `names` has the ids of the known files to compare with. A known file whose path was already found is skipped.
         """
-        context, stat = self._context, self._files.stats[path]
+        context = self._context
+        stat = self._files.stats[path]
         wanted = [name for name in reversed(names) if self.paths.get(name) is None]
         wanted = [name for name in wanted if not context.generations.was_truncated(name, path, stat.id, surely=True)]
         if not wanted or stat.id in context.trackers.by_id or path in self.paths.values():
             return
         if stat.id in context.repeats or path in self._outdated or has_other_compression(path):
             return
-        name, size = None, 0
+        name = None
+        size = 0
         with self._files.recording_errors(path, quiet=quiet):
             name, size = self._content_of(path, wanted)
         if name is None:
@@ -87,7 +92,8 @@ class GenerationLocator:
 
     def _locate(self, *, wide: bool, finds_repeats: bool) -> None:
         """Search the folders near the log for its known files: first by inode, then by time, then by content alone."""
-        log, files = self._log, self._files
+        log = self._log
+        files = self._files
         self._folders = [listing for path in log.paths for listing in log.listings.around(path, wide=wide)]
         for folder in log.folders:
             if (error := log.listings.of(folder).error) is not None:
@@ -104,7 +110,8 @@ class GenerationLocator:
 
     def _locate_by_inode(self) -> None:
         """Find the log's known files that are already tracked, or that still have their original inode."""
-        generations, trackers = self._context.generations, self._context.trackers.of(self._log.key)
+        generations = self._context.generations
+        trackers = self._context.trackers.of(self._log.key)
         for tracker in trackers:
             if not tracker.matched and (listing := self._folder_with(tracker.id)):
                 tracker.path = listing.by_id[tracker.id]  # update the path, so that a renamed file can be reopened
@@ -146,7 +153,8 @@ class GenerationLocator:
         One such file may be the newest file that was already read. Others may be new files, to which the application
         wrote the same lines again. The new files are recorded, so that they are read too.
         """
-        context, log = self._context, self._log
+        context = self._context
+        log = self._log
         stats = {path: stat for path, stat in self._files.stats.items() if path == log.key or log.may_be_rotation(path)}
         may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
         if may_be_equal and any(stat.id not in context.trackers.by_id for stat in stats.values()):

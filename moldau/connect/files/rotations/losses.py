@@ -46,7 +46,8 @@ class Losses:
 
     def take_rescued(self) -> list[LineBlock]:
         """Return and clear the last lines saved from overwritten files. Send them before the new content."""
-        blocks, self._rescued = self._rescued, []
+        blocks = self._rescued
+        self._rescued = []
         return blocks
 
     def note_overwritten(self, tracker: TrackedFile) -> None:
@@ -75,7 +76,8 @@ class Losses:
 
         If a copy of that file may still arrive, schedule another search instead.
         """
-        context, now_ms = self._context, self._context.clock.now_ms
+        context = self._context
+        now_ms = self._context.clock.now_ms
         self._unreported.pop(key, None)
         # If a log was replaced, wait for a copy of its old content. Do not wait for data files (which have checksums).
         if search.replaced is not None and context.generations.checksums is None:
@@ -99,7 +101,8 @@ class Losses:
         A rotated file is skipped as a copy if the log begins with the same lines. But the log may have been truncated,
         and the application may have written those lines again. They were then written twice, but read only once.
         """
-        context, now_ms = self._context, self._context.clock.now_ms
+        context = self._context
+        now_ms = self._context.clock.now_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):
             size, made_ms = self._doubted.get(key, (0, 0))
             # Check a new, uncompressed copy again later, because logrotate may be about to truncate the log. A

@@ -25,7 +25,8 @@ from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.watching.globs import matches
 
 # The pause between two searches. It is longer with many files, because a search costs as much as a full scan.
-_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000
+_PAUSE_MS = 1_000
+_MANY_FILES_PAUSE_MS = 10_000
 _ROTATION_SUFFIX = "[.-][0-9o]*"  # a glob for suffixes that are a number, a date or "old"
 
 
@@ -44,12 +45,14 @@ class OrphanedRotations:
 
         Each file counts only once. The result is empty during the pause between two searches.
         """
-        context, clock = self._context, self._context.clock
+        context = self._context
+        clock = self._context.clock
         if clock.running_since_ms is None or clock.now_ms < self._due_ms:
             return set()
         self.searched_ms = clock.now_ms
         self._due_ms = clock.now_ms + (_PAUSE_MS if len(self._finder.matched) < MANY_FILES else _MANY_FILES_PAUSE_MS)
-        keys, present = set(), set()
+        keys = set()
+        present = set()
         for key, path in self._candidates(listings):
             with suppress(OSError):
                 stat = context.plain_files.stat(path)
@@ -66,7 +69,8 @@ class OrphanedRotations:
 
         The log itself need not exist.
         """
-        finder, selection = self._finder, self._finder.selection
+        finder = self._finder
+        selection = self._finder.selection
         for name, key in ({path: path for path in selection.named} | finder.olddirs).items():
             if listings.has_rotations(name) and (self._is_followed(key) or finder.awaits(key)):
                 paths = listings.of(os.path.dirname(name)).named_after(os.path.basename(name))
@@ -92,7 +96,9 @@ class OrphanedRotations:
 
         Raise OSError if the file is unreadable.
         """
-        files, generations, suffix = self._context.files, self._context.generations, f"/{os.path.basename(key)}"
+        files = self._context.files
+        generations = self._context.generations
+        suffix = f"/{os.path.basename(key)}"
         others = (names for other, names in generations.by_key.items() if other != key and other.endswith(suffix))
         if not (theirs := [name for names in others for name in names]):
             return False

@@ -75,9 +75,14 @@ def find_repeats(log: SearchedLog, stats: Mapping[str, FileStat], holder: str | 
     `stats` has the log's rotated files and its current file. `holder` is the rotated file that was read last, if it is
     known.
     """
-    files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
+    files = log.context.plain_files
+    generations = log.context.generations
+    key = log.key
+    since_ns = log.since_ns
     names = list(generations.by_key.get(key, ()))
-    repeats, outdated, original = list[str](), list[str](), None
+    repeats = list[str]()
+    outdated = list[str]()
+    original = None
     # Compare with the modification time of the file that was read last, not with the time of that read. A lagging task
     # may have read Monday's file on Wednesday, and then been killed. Tuesday's file is older than that read, but is
     # still unread.
@@ -125,7 +130,8 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
         head, crc, length = peek_gzip(files, path)
     else:
         with open_file(files, path) as handle:
-            head, length = files.pread(handle, HEAD_BYTES, 0), stat.size % LENGTH_MODULUS
+            head = files.pread(handle, HEAD_BYTES, 0)
+            length = stat.size % LENGTH_MODULUS
             crc = crc_up_to(files, handle, Checksum(0, 0), stat.size) if is_whole else 0
     if files.stat(path) != stat:  # the file changed or was replaced while it was read
         raise FileNotFoundError(path)
@@ -139,7 +145,8 @@ def _examine(generations: FileGenerations, key: str, path: str, *, has_current: 
     """
     files = generations.files
     with open_file(files, path) as handle:
-        stat, held = files.fstat(handle), generations.held_by(generations.by_key.get(key, ()), handle)
+        stat = files.fstat(handle)
+        held = generations.held_by(generations.by_key.get(key, ()), handle)
         if not has_current:
             return stat.size, held, False
         with open_file(files, key) as current:
@@ -160,7 +167,10 @@ def _original(log: SearchedLog, length: int, equal: Mapping[str, FileStat], curr
     The content cannot tell them apart, so inodes and times decide. `equal` is ordered oldest first, and its newest file
     must have been modified after the last read.
     """
-    files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
+    files = log.context.plain_files
+    generations = log.context.generations
+    key = log.key
+    since_ns = log.since_ns
     *earlier, last = generations.by_key[key]
     if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]

@@ -81,7 +81,8 @@ def looks_archived(path: str, original: str) -> bool:
 
     Such a name has a different extension than `original`, contains a date, or contains the log's name.
     """
-    name, log_name = os.path.basename(path), os.path.basename(original)
+    name = os.path.basename(path)
+    log_name = os.path.basename(original)
     other_extension = os.path.splitext(name)[1] != os.path.splitext(log_name)[1]
     return name != log_name and (other_extension or is_dated(name) or around_stem(name, log_name) is not None)
 

@@ -110,16 +110,20 @@ class RotationSearch:
         A file counts as a copy if a newer file begins with the same lines. That may be wrong: the log may have been
         truncated, and the application may have written those lines again.
         """
-        context, stats, known = self._context, self.files.stats, self._locator.known_rotations()
+        context = self._context
+        stats = self.files.stats
+        known = self._locator.known_rotations()
         current = [file for file in context.trackers.of(self.log.key) if file.path == self.log.key and file.matched]
         for path in filter(self.log.may_be_rotation, sorted(stats)):
             stat = stats[path]
             # A file that was recognized as already read may really be a newer file with the same lines.
             if path in known:
-                later, after_ms = [self.log.key], current[0].began_ms if current else math.inf
+                later = [self.log.key]
+                after_ms = current[0].began_ms if current else math.inf
             elif stat.id not in context.trackers.by_id and stat.size and not self.files.is_being_compressed(path):
                 newer = (other for other in sorted(known) if stats[other].modified_ns >= stat.modified_ns)
-                later, after_ms = [self.log.key, *newer], since_ms
+                later = [self.log.key, *newer]
+                after_ms = since_ms
             else:
                 continue
             made_ms = copied_ns(context.plain_files, path, stat) // 1_000_000
@@ -140,7 +144,8 @@ class RotationSearch:
 
         This is done only if too little of the log was read to recognize its files by their content.
         """
-        log, listings = self.log, self.log.listings
+        log = self.log
+        listings = self.log.listings
         if log.has_little_content() and log.exists and not listings.is_rotated_nearby(log.key):
             for path, stat in listings.rotations_around(log.key, wide=True):
                 is_known = path in self._unread.rotations or log.path_beside(path) in self._context.generations.by_key
@@ -152,7 +157,9 @@ class RotationSearch:
 
         Such a name does not show how later rotated files are named, so any recent file could be one of them.
         """
-        log, stats, last = self.log, self.files.stats, self._locator.last_path()
+        log = self.log
+        stats = self.files.stats
+        last = self._locator.last_path()
         if last is None or log.current is None or self.files.is_current(last):
             return
         is_olddir = log.is_in_olddir(last) and not rotation_names.has_month(os.path.basename(os.path.dirname(last)))
@@ -209,10 +216,12 @@ def was_copied_and_rewritten(
     the log would start with the whole copy and be longer. So the log was rewritten if it equals the copy, or if it
     lacks the copy's last lines.
     """
-    stat, position = tracker.stat, tracker.position
+    stat = tracker.stat
+    position = tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
         return False
-    is_complete, seen_ns = stat.size == position.end, position.seen_ms * 1_000_000
+    is_complete = stat.size == position.end
+    seen_ns = position.seen_ms * 1_000_000
     if tracker not in context.trackers or not (is_complete or is_first_scan or listings.has_rotations(tracker.key)):
         return False
     if not _is_unchanged(context.files, tracker):
@@ -220,7 +229,8 @@ def was_copied_and_rewritten(
     # If only a few bytes were read, they may be just a header that the log repeats after each truncation.
     may_be_header = is_first_scan and position.end <= HEAD_BYTES
     is_wide = (is_complete or may_be_header) and not listings.is_rotated_nearby(tracker.key)
-    near, name = listings.around(tracker.key, wide=False), os.path.basename(tracker.key)
+    near = listings.around(tracker.key, wide=False)
+    name = os.path.basename(tracker.key)
     for listing in listings.around(tracker.key, wide=is_wide):
         for path in listing.named_after(name):
             other_log = os.path.join(os.path.dirname(path), name)

@@ -72,7 +72,8 @@ class SearchSchedule:
 
     def note_move(self, key: str, now_ms: int) -> None:
         """Note that a log's file has moved. The log's files are then listed and matched again before the next read."""
-        self._retry_ms[key], self.has_moved = now_ms, True
+        self._retry_ms[key] = now_ms
+        self.has_moved = True
 
     def note_start(self, key: str) -> None:
         """Clear a log's scheduled retry, because its search is starting."""
@@ -84,7 +85,8 @@ class SearchSchedule:
         A search can miss files that move while it runs, so it is repeated until two results agree.
         """
         if self._layouts.pop(key, frozenset()) != layout or is_incomplete:
-            self._layouts[key], self._retry_ms[key] = layout, now_ms + _RETRY_MS
+            self._layouts[key] = layout
+            self._retry_ms[key] = now_ms + _RETRY_MS
 
     def expect_late_copy(self, key: str, generation: str, now_ms: int) -> None:
         """Schedule repeated searches for the old content of a replaced log.

@@ -58,7 +58,9 @@ class SearchedLog:
     """Describes a log at the start of a search for its rotated files, and tests which files may belong to it."""
 
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
-        self.context, self.listings, self.key = context, listings, key
+        self.context = context
+        self.listings = listings
+        self.key = key
         self.positions = context.generations.positions
         # The ids of the log's known files, oldest first.
         self.generations = list(context.generations.by_key.get(key, ()))

@@ -26,7 +26,10 @@ class UnreadRotations:
     """
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles, locator: GenerationLocator) -> None:
-        self._context, self._log, self._files, self._locator = log.context, log, files, locator
+        self._context = log.context
+        self._log = log
+        self._files = files
+        self._locator = locator
         self.rotations: set[str] = set()  # all files that were recognized as rotations, read or not
 
     def track(self, *, retry: bool) -> list[str]:
@@ -34,11 +37,15 @@ class UnreadRotations:
 
         Return the recent files that were skipped because their name or compression is not recognized.
         """
-        context, log, files, locator = self._context, self._log, self._files, self._locator
+        context = self._context
+        log = self._log
+        files = self._files
+        locator = self._locator
         candidates = self._candidates(locator.known_rotations())
         for path in files.oldest_first(list(candidates)):
             locator.claim(path, log.generations)
-        known, last = locator.known_rotations(), locator.last_path()
+        known = locator.known_rotations()
+        last = locator.last_path()
         self.rotations = known | candidates
         was_rotated = retry or last is None or not files.is_current(last)
         skipped: list[str] = []
@@ -65,7 +72,8 @@ class UnreadRotations:
 
     def _unrecognized(self) -> Iterator[str]:
         """Yield the recent, untracked files whose names are like the log's, but match no known rotation scheme."""
-        target, files = self._log.target, self._files
+        target = self._log.target
+        files = self._files
         for path, stat in files.stats.items():
             if path.startswith(target) or (self._locator.missing and target in rotation_names.without_numbers(path)):
                 is_known = path in self.rotations or stat.id in self._context.trackers.by_id or files.is_current(path)
@@ -77,7 +85,8 @@ class UnreadRotations:
 
         Such a name has a usual form, or resembles the name of a rotated file in `known`.
         """
-        log, stats = self._log, self._files.stats
+        log = self._log
+        stats = self._files.stats
         candidates = {path for path in stats if log.has_usual_name(path) or log.is_in_olddir(path)}
         if not log.exists and not os.path.splitext(log.key)[1][1:].isalpha():
             return set()  # For example, worker.1 and worker.2 are separate logs if there is no file named worker.
@@ -159,7 +168,8 @@ class UnreadRotations:
 
         `name` identifies the log file's content. If the result is True, that content is no longer reported as missing.
         """
-        position, original = self._log.positions[name], self._locator.paths.get(name)
+        position = self._log.positions[name]
+        original = self._locator.paths.get(name)
         if stat.size >= position.end or head[:1] == b"\0" or not has_head(name, head):
             return False
         if name in self._locator.paths and stat.modified_ns > position.seen_ms * 1_000_000:

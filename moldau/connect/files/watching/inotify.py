@@ -8,8 +8,18 @@ import os
 import struct
 
 _EVENT = struct.Struct("iIII")  # watch, mask, cookie, length of the name
-_MODIFY, _ATTRIB, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x2, 0x4, 0x40, 0x80, 0x100, 0x200
-_DELETE_SELF, _MOVE_SELF, _UNMOUNT, _OVERFLOW, _IGNORED, _ONLY_FOLDER = 0x400, 0x800, 0x2000, 0x4000, 0x8000, 1 << 24
+_MODIFY = 0x2
+_ATTRIB = 0x4
+_MOVED_FROM = 0x40
+_MOVED_TO = 0x80
+_CREATE = 0x100
+_DELETE = 0x200
+_DELETE_SELF = 0x400
+_MOVE_SELF = 0x800
+_UNMOUNT = 0x2000
+_OVERFLOW = 0x4000
+_IGNORED = 0x8000
+_ONLY_FOLDER = 1 << 24
 _MASK = _MODIFY | _ATTRIB | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF | _ONLY_FOLDER
 _READ_BYTES = 1 << 16
 _MAX_READS = 64  # limits the system calls of one `read`, so that it returns even if events keep coming

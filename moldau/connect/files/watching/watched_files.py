@@ -81,7 +81,8 @@ class WatchedFiles(OsLogFiles):
         """
         self._changes, self._is_scanning = changes, self._inotify is not None
         if changes is None and self._is_scanning:
-            self._links, self.gap = {}, None
+            self._links = {}
+            self.gap = None
         for path in changes.paths if changes is not None else ():
             for folder, name in _ancestors(path):
                 self._toward.setdefault(folder, set()).add(name)
@@ -92,7 +93,10 @@ class WatchedFiles(OsLogFiles):
                 for folder in self._watches.keys() - self._visited:
                     self._unwatch(folder)
         finally:
-            self._changes, self._is_scanning, self._toward, self._visited = None, False, {}, set()
+            self._changes = None
+            self._is_scanning = False
+            self._toward = {}
+            self._visited = set()
 
     def is_in_scan(self, path: str) -> bool:
         """Return whether the current scan covers a path."""
@@ -128,7 +132,8 @@ class WatchedFiles(OsLogFiles):
         """Release the watches."""
         if self._inotify is not None:
             self._inotify.close()
-        self._inotify, self.is_active = None, False
+        self._inotify = None
+        self.is_active = False
 
     def _watch(self, folder: str) -> None:
         """Watch a folder, or its nearest existing parent. If that fails, record the reason in `gap`.

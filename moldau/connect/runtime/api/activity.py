@@ -24,7 +24,8 @@ def activity(connectors: Mapping[str, ConnectorView], caller: Permissions) -> di
 
 def _activity(connector: ConnectorView, caller: Permissions) -> ConnectorActivity:
     """Summarize a connector's topics, counters and errors, hiding messages that the caller may not see."""
-    tasks, topics = connector.tasks, sorted(connector.topics)
+    tasks = connector.tasks
+    topics = sorted(connector.topics)
     errors = [error for task in tasks for error in task.errors]
     if connector.trace:
         errors.insert(0, PipelineError(printable(connector.trace.strip().rpartition("\n")[2]), fatal=True))
@@ -32,5 +33,6 @@ def _activity(connector: ConnectorView, caller: Permissions) -> ConnectorActivit
         errors = readable_errors(errors, [*topics, *connector_topics(connector.given)], caller)
     else:
         errors = [without_message(error, NEEDS_DESCRIBE_CONFIGS) for error in errors]
-    records, skipped = sum(task.records for task in tasks), sum(task.skipped for task in tasks)
+    records = sum(task.records for task in tasks)
+    skipped = sum(task.skipped for task in tasks)
     return ConnectorActivity(topics, records, skipped, errors, [task.progress for task in tasks])

@@ -251,7 +251,8 @@ class RestApi:
 
         `moldau apply` cannot read stored secrets, so it uses this to find out whether they have changed.
         """
-        stored, given = self._get(request).given, texts(request.json_object(), "the request")
+        stored = self._get(request).given
+        given = texts(request.json_object(), "the request")
         equal = [
             name for name in given if name in stored and compare_digest(stored[name].encode(), given[name].encode())
         ]
@@ -259,7 +260,8 @@ class RestApi:
 
     def _change(self, request: RestRequest, config: dict[str, Any]) -> RestResponse:
         """Create or update the connector that the request's path names, with the settings in `config`."""
-        name, given = request.path["name"], texts(config, "the request")
+        name = request.path["name"]
+        given = texts(config, "the request")
         if given.setdefault("name", name) != name:
             raise RestError(
                 400,
@@ -311,7 +313,8 @@ class RestApi:
         return RestResponse(status=204)
 
     def _offsets(self, request: RestRequest) -> Any:
-        connector, settings = self._get(request), self._worker.settings
+        connector = self._get(request)
+        settings = self._worker.settings
         if not may_see_details(request.caller):
             require_cluster(request, AclOperation.DESCRIBE_CONFIGS)
         # Kafka Connect requires one of these settings of every sink.
@@ -381,7 +384,8 @@ class RestApi:
         return log_levels.level(request.path["logger"]) if request.path else log_levels.levels()
 
     def _set_level(self, request: RestRequest) -> Any:
-        name, level = request.path["logger"], request.json_object().get("level")
+        name = request.path["logger"]
+        level = request.json_object().get("level")
         if level is None:
             raise RestError(400, "Desired 'level' parameter was not specified in request.")
         changed = log_levels.set_level(name, str(level))

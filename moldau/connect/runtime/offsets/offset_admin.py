@@ -26,7 +26,9 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 
 _REQUEST_TIMEOUT_S = 60.0
-_TOPIC, _PARTITION, _OFFSET = "kafka_topic", "kafka_partition", "kafka_offset"
+_TOPIC = "kafka_topic"
+_PARTITION = "kafka_partition"
+_OFFSET = "kafka_offset"
 _HAS_MEMBERS = frozenset({ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC})
 
 ConnectorOffsetChange = tuple[dict[str, Any], dict[str, Any] | None]  # a partition and its new offset; None resets it
@@ -176,7 +178,8 @@ def _change_sink(
 
 def _change_group(name: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
     """Set or delete offsets of a sink's consumer group. If `offsets` is None, delete the whole group."""
-    cluster, group = Admin(connection), group_of(name)
+    cluster = Admin(connection)
+    group = group_of(name)
     try:
         if offsets is None:
             cluster.delete_group(group)

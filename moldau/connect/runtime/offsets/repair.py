@@ -61,7 +61,8 @@ def _repair_source(
     The offsets are rewound, or stay unchanged in the mode `accept-loss`. Either way, they are written to the offsets
     topic in the current leader epoch. At its next start, the source sees from this epoch that it was repaired.
     """
-    topic, stored = offsets_topic(connection, settings, config.instance), SourceOffsetStore(config.instance)
+    topic = offsets_topic(connection, settings, config.instance)
+    stored = SourceOffsetStore(config.instance)
     if Admin(connection).has_topic(topic):
         stored.load(connection, topic)
     changes = rewound_positions(source, stored.positions)
@@ -72,7 +73,8 @@ def _repair_source(
         return _NOT_NEEDED
     outcome = "takes a new snapshot" if takes_snapshot else "reads all its input again, so its topics get duplicates"
     if mode == "accept-loss":
-        changes, outcome = list(stored.positions), "continues at its stored offsets, so its topics may lack records"
+        changes = list(stored.positions)
+        outcome = "continues at its stored offsets, so its topics may lack records"
     elif name := next((name for name, values in _SKIPPING.items() if str(source.settings.get(name)) in values), None):
         raise ConfigError(
             f"with {name}={source.settings[name]}, {config.name} would not read its existing input. Remove that "
@@ -85,7 +87,8 @@ def _repair_source(
 def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: Connection, mode: RepairMode) -> str:
     """Repair a sink whose topics have lost records, by rewinding its offsets. Return what the sink will do next."""
     assert isinstance(config.common, SinkSettings)
-    cluster, is_read = Admin(connection), config.common.topic_filter()
+    cluster = Admin(connection)
+    is_read = config.common.topic_filter()
     topics = [topic for topic in cluster.topics() if is_read(topic.name)]
     places = [TopicPartition(topic.name, number) for topic in topics for number in range(len(topic.partitions))]
     routes = TopicRoutes(config.make_chain())

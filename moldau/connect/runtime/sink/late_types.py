@@ -83,13 +83,17 @@ class LateTypes:
 
     def _fields(self, data: Any, plain: SinkRecord, typed: SinkRecord) -> tuple[Any, Schema] | None:
         """Restore the types of the unchanged fields in a transformed key or value. Return (data, schema), or None."""
-        before, after, schema = plain.value, typed.value, typed.value_schema
+        before = plain.value
+        after = typed.value
+        schema = typed.value_schema
         if type(data) is not dict or type(before) is not dict or schema is None or plain.value_schema is not None:
             return None
         # A transform has extracted the row from the change event's envelope.
         if (schema.name or "").endswith(".Envelope") and "after" in before and "after" not in data:
             side = "before" if before["after"] is None else "after"
-            before, after, schema = before.get(side) or {}, after.get(side), schema.fields.get(side, schema)
+            before = before.get(side) or {}
+            after = after.get(side)
+            schema = schema.fields.get(side, schema)
         return self._struct(data, before, after, schema)
 
     def _struct(self, data: dict[str, Any], plain: dict[str, Any], typed: Any, schema: Schema) -> tuple[Any, Schema]:
@@ -97,7 +101,8 @@ class LateTypes:
 
         Return the result and its schema.
         """
-        result, sources = data.copy(), []
+        result = data.copy()
+        sources = []
         names = {id(value): name for name, value in plain.items() if _is_unique(value)}
         for name, value in data.items():
             is_same = name in plain and type(value) is type(plain[name]) and value == plain[name]

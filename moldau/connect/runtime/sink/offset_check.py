@@ -61,7 +61,8 @@ def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, Las
     """Return the offset, the fingerprint and the leader epoch of each partition's last message."""
     records = {}
     for place, message in last.items():
-        digest, epoch = fingerprint(message.timestamp()[1], message.key(), message.value()), message.leader_epoch()
+        digest = fingerprint(message.timestamp()[1], message.key(), message.value())
+        epoch = message.leader_epoch()
         records[place] = LastRecord(message.offset(), digest, NO_EPOCH if epoch is None else epoch)
     return records
 
@@ -205,7 +206,8 @@ class SinkHistoryCheck:
             for place, last in self._last_read.items()
             if place in lost and last.epoch != NO_EPOCH
         }
-        jumps, committed = check_positions(self._connection, probes), Admin(self._connection).committed(self._group)
+        jumps = check_positions(self._connection, probes)
+        committed = Admin(self._connection).committed(self._group)
         offsets = {}
         for place, check in self._check(lost).items():
             has_jumped = place in jumps and jumps[place].diverged_at is not None

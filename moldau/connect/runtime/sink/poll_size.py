@@ -11,7 +11,8 @@ from collections.abc import Iterator
 
 from confluent_kafka import Message
 
-_USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
+_USUAL_RECORDS = 5000
+_MOST_RECORDS = 20_000
 _SMALL_READ_RECORDS = 50
 _ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size, unless max.poll.records is set
 # The number of batches that stay small after a bad record. To find a bad record, the sink has to write its batch
@@ -67,7 +68,8 @@ class PollSize:
         `rows` is the number of records in the batch. Only batches that were decoded in bulk may count as fast, so
         pass 0 for any other batch. `skipped` is the total number of bad records that the task has skipped.
         """
-        has_rejected, self._skipped = skipped > self._skipped, skipped
+        has_rejected = skipped > self._skipped
+        self._skipped = skipped
         self._small_batches_left = _BATCHES_AFTER_REJECTION if has_rejected else max(self._small_batches_left - 1, 0)
         if not rows or seconds >= max(rows, _USUAL_RECORDS) * _FAST_RECORD_S:
             self._fast_batches = 0

@@ -169,7 +169,8 @@ class SinkConversion:
         if failures and not self._tolerates:
             first = min(failures)
             places = [place for place in places if place < first]
-            records, failures = records[: len(places)], {first: failures[first]}
+            records = records[: len(places)]
+            failures = {first: failures[first]}
         failed = [(messages[place], failures[place]) for place in sorted(failures)]
         return SinkBatch(records, [messages[place] for place in places], failed)
 
@@ -301,7 +302,8 @@ class SinkConversion:
         self, messages: Sequence[Message], failures: dict[int, Failure]
     ) -> tuple[list[SinkRecord], list[int]]:
         """Decode each message separately. Return the records and their indexes, and add bad messages to `failures`."""
-        records, places = [], []
+        records = []
+        places = []
         for place, message in enumerate(messages):
             result = self.decoded_alone(message)
             if isinstance(result, SinkRecord):
@@ -315,7 +317,8 @@ class SinkConversion:
 
     def decoded_alone(self, message: Message) -> SinkRecord | Failure:
         """Decode one message into a record, or return why that failed. May raise RegistryUnavailable."""
-        stage, topic = FailureStage.KEY_CONVERTER, message.topic() or ""
+        stage = FailureStage.KEY_CONVERTER
+        topic = message.topic() or ""
         try:
             topics = schema_topics(topic, headers_of(message), message.key(), is_key=True)
             key, key_schema = self._config.key_converter.decode_from(topics, *self._keys([message]))
@@ -373,7 +376,8 @@ def _decode_all(
     """Decode the keys or values of messages, and return them with their schemas."""
     if not converter.reads_by_topic:
         return converter.decode_all(contents)
-    topics, headers = [message.topic() or "" for message in messages], all_headers(messages)
+    topics = [message.topic() or "" for message in messages]
+    headers = all_headers(messages)
     if any(headers):
         data = map(Message.key if is_key else Message.value, messages)
         topics = list(map(schema_topics, topics, headers, data, repeat(is_key)))

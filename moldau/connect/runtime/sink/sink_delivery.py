@@ -100,7 +100,9 @@ class SinkDelivery:
 
     def count_committed(self, committed: Offsets) -> int:
         """Return the number of records in the batches that have become fully committed since the last call."""
-        records, batches, self._uncounted = 0, self._uncounted, []
+        records = 0
+        batches = self._uncounted
+        self._uncounted = []
         for after, count in batches:
             if all(committed.get(place, 0) >= offset for place, offset in after.items()):
                 records += count.records
@@ -159,7 +161,8 @@ class SinkDelivery:
     def await_in_flight(self) -> None:
         """Wait for the batch that is being written. Resend it without bad records, or queue it during an outage."""
         while self._in_flight is not None:
-            (batch, finish), self._in_flight = self._in_flight, None
+            batch, finish = self._in_flight
+            self._in_flight = None
             try:
                 with self.calls:
                     finish()
@@ -184,7 +187,8 @@ class SinkDelivery:
         taken: set[int] = set()
 
         def reject(index: int, why: str) -> None:
-            message, why = sources[index], self._task.redactor.without_known(why)
+            message = sources[index]
+            why = self._task.redactor.without_known(why)
             count.records -= 1
             if id(message) not in taken:
                 taken.add(id(message))

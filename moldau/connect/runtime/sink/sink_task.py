@@ -208,7 +208,8 @@ class SinkTask:
         sink.report_retry = self._delivery.calls.report_retry
         sink.suspect_topics = self._task.held.suspects
         try:
-            topics, dead_letters = self._settings.topics, self._settings.dead_letters
+            topics = self._settings.topics
+            dead_letters = self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
             if not self._start():
                 return
@@ -330,7 +331,8 @@ class SinkTask:
 
         Raise NotFound if all topics that are listed by name are missing. May also raise Unreachable.
         """
-        name, pattern = self._config.name, self._settings.pattern
+        name = self._config.name
+        pattern = self._settings.pattern
         if pattern is not None:
             if any(map(self._settings.topic_filter(), (topic.name for topic in self._cluster.topics()))):
                 return True
@@ -453,7 +455,8 @@ class SinkTask:
 
         If all succeed, mark the target as available.
         """
-        failures, is_retry = self._target.failures, self._target.is_on
+        failures = self._target.failures
+        is_retry = self._target.is_on
         if self._unopened:
             self._open()
         if self._target.failures == failures:
@@ -534,7 +537,8 @@ class SinkTask:
             self._put(messages, groups if messages is polled else None)
         except RegistryUnavailable as error:
             self._outage.conversion_failed(error)
-            self._held, self._alone = messages + self._held, None
+            self._held = messages + self._held
+            self._alone = None
             return
         self._outage.end()
 
@@ -554,7 +558,8 @@ class SinkTask:
         if first is None:
             self._delivery.await_in_flight()  # no new records have arrived, so finish the pending write
             return []
-        assignments, connection_failures = self._assignments, self._connection_failures
+        assignments = self._assignments
+        connection_failures = self._connection_failures
         messages = [first]
         has_errors = first.error() is not None
         repeats_headers = self._conversion.repeats_headers(first)
@@ -679,7 +684,8 @@ class SinkTask:
 
     def _open(self) -> None:
         """Open the newly assigned partitions in the sink. If the sink returns stored offsets, consume from there."""
-        places, stored = self._unopened, {}
+        places = self._unopened
+        stored = {}
         try:
             with self._delivery.calls:
                 stored = dict(self._sink.open(places)) if places else {}
@@ -749,8 +755,10 @@ class SinkTask:
         self._is_joining = True
         self._held = [message for message in self._held if _place(message) in self._assigned]
         self._delivery.forget()
-        self._put_offsets, self._alone = {}, None
-        unopened, self._unopened = self._unopened, []
+        self._put_offsets = {}
+        self._alone = None
+        unopened = self._unopened
+        self._unopened = []
         for place in places:
             self._delivery.written.pop(place, None)
             self._committed.pop(place, None)

@@ -54,7 +54,8 @@ class ViewWatch:
 
         The cluster is asked at doubling intervals. A call before the next lookup is due returns an empty list.
         """
-        now_s, empty = self._clock(), topics - self._with_records
+        now_s = self._clock()
+        empty = topics - self._with_records
         if not empty or now_s < self._empty_due_s:
             return []
         self._empty_due_s = now_s + min(now_s - self._assigned_s + _INTERVAL_S, _EMPTY_INTERVAL_MAX_S)
@@ -82,7 +83,8 @@ class ViewWatch:
 
 def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     """Return what is known about a materialized view's records after the transforms."""
-    fields, key = view.columns, {name: view.columns.get(name, UNKNOWN) for name in view.key}
+    fields = view.columns
+    key = {name: view.columns.get(name, UNKNOWN) for name in view.key}
     if view.key_format is None and list(key.values()) == ["BLOB"]:
         # Declare no type for a BLOB key. The record key has raw bytes, but the sink would decode them as Base64 for a
         # binary column.

@@ -47,7 +47,9 @@ def declared_type(declared: str) -> TypeEngine[Any]:
     """Return the SQLAlchemy type for a type from SHOW COLUMNS, such as `decimal(10,2) unsigned`."""
     match = _DECLARED.match(declared)
     assert match is not None
-    name, size, scale = match[1].lower(), int(match[2]) if match[2] else None, int(match[3]) if match[3] else None
+    name = match[1].lower()
+    size = int(match[2]) if match[2] else None
+    scale = int(match[3]) if match[3] else None
     if name in _INTEGERS:
         integer: TypeEngine[Any] = _INTEGERS[name](size, unsigned="unsigned" in declared)
         return integer
@@ -152,7 +154,8 @@ def _declared(described: Any) -> str:
     return f"{name}({size}){' unsigned' if is_unsigned else ''}"
 
 
-_UNSIGNED_FLAG, _BINARY_CHARSET = 32, 63
+_UNSIGNED_FLAG = 32
+_BINARY_CHARSET = 63
 _PROTOCOL_TYPES = {
     1: "tinyint",
     2: "smallint",

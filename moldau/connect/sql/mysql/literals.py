@@ -38,7 +38,8 @@ def fitted(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> Sequ
 
     `declared` is the column's type as SHOW COLUMNS prints it.
     """
-    name, kind = declared.partition("(")[0], kind_of(type_)
+    name = declared.partition("(")[0]
+    kind = kind_of(type_)
     if name in ("bit", "year"):
         return [None if value is None else _bits(value) if name == "bit" else _year(value) for value in values]
     if kind in _OWN_TEXT and str in map(type, values):
@@ -68,7 +69,8 @@ def _test(declared: str, name: str, type_: TypeEngine[Any]) -> Callable[[Any], b
     if name == "binary":  # MySQL would pad a shorter value with zeros
         return lambda value: len(value) == getattr(type_, "length", 1)
     if match := _FLOAT_SCALE.match(declared):
-        scale, is_single = int(match[1]), declared.startswith("float")
+        scale = int(match[1])
+        is_single = declared.startswith("float")
         return lambda value: fits_scale(Decimal(repr(value)), scale) or (is_single and _is_stored_form(value, scale))
     return None
 

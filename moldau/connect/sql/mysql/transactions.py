@@ -35,7 +35,8 @@ def transactions_in(status: str) -> dict[int, int | None]:
     """
     threads: dict[int, int | None] = {}
     for entry in status.split("\n---TRANSACTION ")[1:]:
-        head, thread = _TRANSACTION.match(entry), _THREAD.search(entry)
+        head = _TRANSACTION.match(entry)
+        thread = _THREAD.search(entry)
         if head and 0 < int(head[1]) < _READ_ONLY_IDS:
             threads[int(head[1])] = int(thread[1]) if thread else None
     return threads
@@ -76,7 +77,8 @@ class ServerWriters:
         A transaction also keeps the name of the statement that began it. `statements` maps connections to statement
         ids, and `transactions` maps transaction ids to connections.
         """
-        earlier, self._before_transaction = self._before_transaction, {}
+        earlier = self._before_transaction
+        self._before_transaction = {}
         self._inherited = {number: name for number, name in self._inherited.items() if number in transactions}
         for number, thread in transactions.items():
             if thread is not None and thread in earlier:

@@ -29,7 +29,8 @@ _PACKET_MARGIN = 16
 _KEYS_PER_QUERY = 250  # chosen so that a query fits the smallest default max_allowed_packet, even with the longest keys
 # Used to size the text columns of a key. InnoDB limits a key to `_KEY_BYTES`. Of these, `_FIXED_KEY_BYTES` are reserved
 # for each numeric or time column.
-_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32
+_KEY_BYTES = 3072
+_FIXED_KEY_BYTES = 32
 # The server ends a transaction that is idle for this long. A frozen task thus loses its locks before its successor
 # gives up waiting for them.
 _FROZEN_S = 30
@@ -158,7 +159,11 @@ class MySQLWrites(Database):
         table_type, engine, has_transactions = rows[0] if rows else ("VIEW", None, None)
         # Read the definition before the columns, so that a concurrent change is detected later.
         definition = None if table_type == "VIEW" else self._definition(name)
-        declared, not_null, required, numbered, comparable = {}, set(), set(), set(), set()
+        declared = {}
+        not_null = set()
+        required = set()
+        numbered = set()
+        comparable = set()
         charsets = {}
         for column, type_, collation, nullable, _, default, extra, *_ in self.query(f"SHOW FULL COLUMNS FROM {quoted}"):
             declared[column] = text = type_ if isinstance(type_, str) else type_.decode()
@@ -268,7 +273,8 @@ class MySQLWrites(Database):
         self._run_many(table, self._into(table, columns), map(_tuple, rows), ",")
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        traits, absent = table.traits, table.columns.keys() - set(columns)
+        traits = table.traits
+        absent = table.columns.keys() - set(columns)
         # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
         # columns, even if that row already exists. Such rows need an UPDATE.
         is_partial = absent & traits.required or (absent and (traits.has_checks or traits.row_by_row))
@@ -317,7 +323,8 @@ class MySQLWrites(Database):
 
     def is_json(self, table: SqlTable, column: str) -> bool:
         # MariaDB's JSON is LONGTEXT with this check.
-        definition, quoted = self._described[table.name].definition or "", column.replace("`", "``")
+        definition = self._described[table.name].definition or ""
+        quoted = column.replace("`", "``")
         return super().is_json(table, column) or f"CHECK (json_valid(`{quoted}`))" in definition
 
     def loose_columns(self, table: SqlTable) -> Collection[str]:
@@ -396,7 +403,8 @@ class MySQLWrites(Database):
             length = len(separator) + (len(item) if item.isascii() else len(item.encode()))
             if part and (size + length > room or len(part) >= self.statement_rows):
                 self._run(start + separator.join(part) + end, table)
-                part, size = [], 0
+                part = []
+                size = 0
             part.append(item)
             size += length
         if part:

@@ -208,7 +208,11 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
     indexes = connection.execute(_UNIQUE, args).fetchall()
     [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, args)
     types: dict[str, BaseType] = {}
-    not_null, required, numbered, comparable, loose = set(), set(), set(), set(), set()
+    not_null = set()
+    required = set()
+    numbered = set()
+    comparable = set()
+    loose = set()
     for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(_COLUMNS, args).fetchall():
         is_not_null, in_domain, is_generated, has_default, has_sequence, is_deterministic = flags
         brackets = "[]" if is_array else ""

@@ -134,10 +134,14 @@ class PostgreSQL(Database):
 
     def finish(self) -> None:
         """End the pending COPY or send the queued statements, and check that their tables were not altered."""
-        copying, statements, written = self._copying, self._statements, self._written
+        copying = self._copying
+        statements = self._statements
+        written = self._written
         if not written:
             return
-        self._copying, self._statements, self._written = None, [], {}
+        self._copying = None
+        self._statements = []
+        self._written = {}
         try:
             if copying is not None:
                 copying.contexts.close()
@@ -173,7 +177,10 @@ class PostgreSQL(Database):
             yield
             self.finish()
         except BaseException as error:
-            copying, self._copying, self._statements, self._written = self._copying, None, [], {}
+            copying = self._copying
+            self._copying = None
+            self._statements = []
+            self._written = {}
             if copying is not None:  # End the COPY first, because an open COPY prevents the rollback.
                 copying.contexts.__exit__(type(error), error, error.__traceback__)
             raise
@@ -194,7 +201,9 @@ class PostgreSQL(Database):
                 if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
                     columns[column] = catalog.underlying(types[column]) or type_
         table = _PostgreSQLTable(name, columns, reflected.shape)
-        table.traits, table.types, table.generated = traits, types, reflected.generated
+        table.traits = traits
+        table.types = types
+        table.generated = reflected.generated
         table.always_numbered = reflected.always_numbered
         return table
 
@@ -243,7 +252,8 @@ class PostgreSQL(Database):
 
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
         """Return the expression that selects a column, cast to text if the driver could lose its value."""
-        clause, type_ = self.column(column), table.columns[column]
+        clause = self.column(column)
+        type_ = table.columns[column]
         # Read times and arrays as text. The driver fails on times that Python cannot represent, and drops the index
         # bounds of arrays.
         as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
@@ -280,7 +290,8 @@ class PostgreSQL(Database):
         # Ask the query planner, because that also works for views. Sequential scans are disabled, because the planner
         # would prefer them for a small table.
         if (name, column) not in self._indexed:
-            table, quoted = self.quote(name), self.quote(column)
+            table = self.quote(name)
+            quoted = self.quote(column)
             with self.transaction():
                 self.execute("SET LOCAL enable_seqscan = off")
                 explain = f"EXPLAIN SELECT FROM {table} WHERE {quoted} = (SELECT {quoted} FROM {table} LIMIT 1)"
@@ -350,7 +361,8 @@ class PostgreSQL(Database):
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Convert values for a column. Raise ValueError if the column would not store a value exactly."""
         assert isinstance(table, _PostgreSQLTable)
-        type_, base = table.columns[column], table.types[column]
+        type_ = table.columns[column]
+        base = table.types[column]
         values = _converted(type_, table.kinds[column], values)
         if table.kinds[column] is not ColumnKind.OTHER:
             require_unchanged(base, values)
@@ -378,7 +390,8 @@ class PostgreSQL(Database):
         if type_.name == "money":
             if type_.is_array:
                 texts = [item.strip(' "') for text in texts for item in re.split("[{},]", text)]
-            differs, texts = "v::money::numeric <> v::numeric", list(filter(_PLAIN_NUMBER.fullmatch, texts))
+            differs = "v::money::numeric <> v::numeric"
+            texts = list(filter(_PLAIN_NUMBER.fullmatch, texts))
         elif type_.modifier >= 0 and type_.name in ("numeric", "varchar", "interval", *_TIME_TYPES):
             differs = f"v::{type_.declared} <> v::{type_.unlimited}"
         else:
@@ -397,7 +410,8 @@ class PostgreSQL(Database):
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Insert or update rows. Use a bulk write if the result is the same as with single writes."""
-        traits, absent = table.traits, table.columns.keys() - set(columns)
+        traits = table.traits
+        absent = table.columns.keys() - set(columns)
         # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
         # columns, even if the existing row has values for them. Such rows need an UPDATE.
         is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
@@ -421,7 +435,9 @@ class PostgreSQL(Database):
         self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
     ) -> None:
         """Queue an upsert for each row. With `update_first`, use an UPDATE followed by a conditional INSERT."""
-        name, into, conflict = self.quote(table.name), self._into(table, columns), self._conflict(table, columns, keys)
+        name = self.quote(table.name)
+        into = self._into(table, columns)
+        conflict = self._conflict(table, columns, keys)
         if not update_first:
             self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))}) {conflict}" for row in rows])
             return
@@ -451,8 +467,10 @@ class PostgreSQL(Database):
         `update_first` updates the existing rows before inserting the others. `last_only` writes only the last row of
         each key.
         """
-        name, unique = self.quote(table.name), ", ".join(self._names(keys))
-        select, statements = f"SELECT * FROM {_STAGING} AS staged", []
+        name = self.quote(table.name)
+        unique = ", ".join(self._names(keys))
+        select = f"SELECT * FROM {_STAGING} AS staged"
+        statements = []
         if last_only:  # The highest ctid belongs to the row that was inserted last.
             select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
         if update_first:
@@ -464,7 +482,8 @@ class PostgreSQL(Database):
 
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Update existing rows. A large batch with distinct keys goes through a temporary table if possible."""
-        name, others = self.quote(table.name), [column for column in columns if column not in keys]
+        name = self.quote(table.name)
+        others = [column for column in columns if column not in keys]
         if not others:
             return
         if len(rows) >= _STAGE_ROWS and table.traits.can_stage and table.traits.is_independent(keys):
@@ -472,7 +491,8 @@ class PostgreSQL(Database):
             if len(set(identities)) == len(rows):
                 self._stage(table, columns, rows, [self._staged_update(table, others, keys)])
                 return
-        quoted, statements = {column: self.quote(column) for column in columns}, []
+        quoted = {column: self.quote(column) for column in columns}
+        statements = []
         for row in rows:
             pairs = {column: f"{quoted[column]} = {literal(value)}" for column, value in zip(columns, row, strict=True)}
             same = " AND ".join(pairs.pop(key) for key in keys)
@@ -498,7 +518,8 @@ class PostgreSQL(Database):
         return stored
 
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
-        name, traits = self.quote(table.name), table.traits
+        name = self.quote(table.name)
+        traits = table.traits
         if len(rows) >= _STAGE_ROWS and traits.can_stage and not traits.row_by_row and not traits.is_ordered:
             delete = f"DELETE FROM {name} AS target USING {_STAGING} AS staged WHERE {self._same(keys)}"
             self._stage(table, keys, rows, [delete])
@@ -510,7 +531,8 @@ class PostgreSQL(Database):
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
         """Delete one row that has exactly these values. Return whether there was such a row."""
         assert isinstance(table, _PostgreSQLTable)
-        name, same = self.quote(table.name), []
+        name = self.quote(table.name)
+        same = []
         for column, value in zip(columns, row, strict=True):
             # Compare types such as json and point as text, because they have no equality operator.
             cast = "::text" * (table.kinds[column] in (ColumnKind.JSON, ColumnKind.OTHER))
@@ -532,7 +554,8 @@ class PostgreSQL(Database):
 
     def _staged_update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
         """Return the statement that sets these columns from the rows of the temporary table with the same keys."""
-        target, assigned = self.quote(table.name), ", ".join(f"{name} = staged.{name}" for name in self._names(columns))
+        target = self.quote(table.name)
+        assigned = ", ".join(f"{name} = staged.{name}" for name in self._names(columns))
         return f"UPDATE {target} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {self._same(keys)}"
 
     def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
@@ -585,7 +608,8 @@ class PostgreSQL(Database):
                 copy = contexts.enter_context(cursor.copy(statement))
                 write = contexts.enter_context(binary_writer(copy, types)) if is_binary else partial(write_each, copy)
                 pending = _PendingCopy(statement, write, contexts.pop_all())
-            self._copying, self._written = pending, {table.name: table}
+            self._copying = pending
+            self._written = {table.name: table}
         pending.write_rows(rows)
 
 

@@ -36,7 +36,8 @@ def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
 
 def _test(type_: BaseType) -> Callable[[Any], bool] | None:
     """Return a test of whether the type stores a value unchanged, or None if no test is needed."""
-    name, modifier = type_.name, type_.modifier
+    name = type_.name
+    modifier = type_.modifier
     if name == "float4":
         return fits_real
     if name == "name":

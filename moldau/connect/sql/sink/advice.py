@@ -101,7 +101,8 @@ def _without_uniqueness(database: Database, name: TableName, index: str) -> str:
 
     The index is not just dropped, because a foreign key may need it.
     """
-    table, quoted = database.quote(name), database.quote(index)
+    table = database.quote(name)
+    quoted = database.quote(index)
     [(_, created, *_)] = database.query(f"SHOW CREATE TABLE {table}")
     definition = re.search(rf"UNIQUE KEY {re.escape(quoted)} (\(.*\))", created)
     return f"ALTER TABLE {table} DROP INDEX {quoted}" + (f", ADD INDEX {definition[1]}" if definition else "")
@@ -112,10 +113,12 @@ def drop_statement(database: Database, name: TableName, error: BaseException) ->
 
     Return None if the error is about the primary key, or if the constraint cannot be found.
     """
-    error, quote = _driver_error(error), database.quote
+    error = _driver_error(error)
+    quote = database.quote
     diagnostics = getattr(error, "diag", None)
     if diagnostics is not None and diagnostics.constraint_name:
-        schema, constraint = diagnostics.schema_name, diagnostics.constraint_name
+        schema = diagnostics.schema_name
+        constraint = diagnostics.constraint_name
         table = quote(TableName(schema, diagnostics.table_name))
         kinds = "SELECT contype::text FROM pg_constraint WHERE conrelid = to_regclass(%s) AND conname = %s"
         kind = database.driver.execute(kinds, (table, constraint)).fetchone()

@@ -49,7 +49,8 @@ logger = logging.getLogger("moldau.connect")
 
 T = TypeVar("T")
 
-_PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
+_PLACE = attrgetter("topic", "original_topic", "partition")
+_OFFSET = attrgetter("offset")
 _SEQUENCE_EXHAUSTED = "2200H"  # This SQLSTATE is classified as a data error, although no record is at fault.
 _SUSPICIOUS_REJECTIONS = 10  # warn after this many consecutive rejected records
 _MIGRATIONS_MAX = 100  # the limit of migrations for one table in one batch
@@ -202,7 +203,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def _option_problems(self, options: SinkOptions) -> dict[str, str]:
         """Validate the options, and return the problems by setting name."""
-        names, problems = options.names, {}
+        names = options.names
+        problems = {}
         if options.insert_mode != "insert" and options.pk_mode == "none":
             problems[names.pk_mode] = (
                 f"insert.mode={options.insert_mode} needs a key: kafka, record_key or record_value"
@@ -329,7 +331,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
         That can happen with `pk.mode=kafka`, because the new topic repeats the offsets that serve as keys.
         """
-        options, tables = self._options, self._writer.tables
+        options = self._options
+        tables = self._writer.tables
         if options.pk_mode != "kafka" or options.insert_mode == "insert" or tables.by_source:
             return
         table = tables.get(name := tables.name_for(place.topic))
@@ -475,7 +478,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def _commit(self, records: Sequence[SinkRecord], after: Offsets) -> None:
         """Commit the open transaction, then update the known offsets, the metrics and the warnings."""
-        unfinished, self._unfinished = self._unfinished, None
+        unfinished = self._unfinished
+        self._unfinished = None
         if unfinished is None:
             return
         with self._as_bad_records(records):
@@ -499,7 +503,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         depends on the record, for example on its date, because new tables are then normal.
         """
         tables = self._writer.tables
-        created, tables.new_tables = tables.new_tables, set()
+        created = tables.new_tables
+        tables.new_tables = set()
         if not created or tables.by_source:
             return
         is_fixed = "${topic}" not in self._options.table_format
@@ -563,7 +568,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             unfit = self._writer.rows.logs.unfit
             if unfit.begin_checks(records):
                 raise _Refitted from None
-            packed, reasons = len(unfit.packed), self._rejected(records)
+            packed = len(unfit.packed)
+            reasons = self._rejected(records)
             if not reasons and len(unfit.packed) > packed:
                 raise _Refitted from None
             if not reasons:

@@ -264,7 +264,8 @@ class BatchWriter:
         such as `op`, and no row fields. Without a whitelist, the table's columns are examined for such event fields. If
         the table does not exist yet, the result depends on the primary key mode.
         """
-        options, value = self._options, record.value
+        options = self._options
+        value = record.value
         if options.envelopes != "auto":
             return options.envelopes == "store"
         if options.whitelist:
@@ -284,7 +285,8 @@ class BatchWriter:
         options = self._options
         records = self.rows.follow(name, records, are_envelopes=False)
         if options.skips_disabled and not options.deletes:
-            count, records = len(records), [record for record in records if record.value is not None]
+            count = len(records)
+            records = [record for record in records if record.value is not None]
             self.counts["skipped_deletes"] += count - len(records)
         if options.insert_mode != "insert":
             records = list(map(self._without_placeholders, records))
@@ -322,7 +324,8 @@ class BatchWriter:
         The ExtractNewRecordState transform leaves such placeholders in the row. A record without a Debezium schema is
         changed only if one of its values is exactly the placeholder's text.
         """
-        value, schema = record.value, record.value_schema
+        value = record.value
+        schema = record.value_schema
         if not isinstance(value, dict):
             return record
         is_row = schema is not None and schema.name is not None and schema.name.endswith(".Value")
@@ -335,7 +338,8 @@ class BatchWriter:
 
         When a row's key changes, its unchanged large values are carried over to the new row.
         """
-        events, by_key = self._followed(name, events), self._options.pk_mode == "record_key"
+        events = self._followed(name, events)
+        by_key = self._options.pk_mode == "record_key"
         pending: list[SinkRecord] = []
 
         def write_pending() -> None:
@@ -402,7 +406,8 @@ class BatchWriter:
 
         Raise ValueError if the old row is needed and the event lacks it.
         """
-        before, after = event.value.get("before") or {}, event.value.get("after")
+        before = event.value.get("before") or {}
+        after = event.value.get("after")
         flat = structs.replace(event, value_schema=row_schema(event))
         if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
             if not before:

@@ -60,7 +60,8 @@ class ChildTables:
             names = self._names_of(table)
             others = [name for name in names if not is_copy(self._db, name)]
             copies = [name for name in names if name not in others]
-            has_own, lose_rows = any(map(self._may_have_rows, others)), all(map(self._loses_gone_rows, copies))
+            has_own = any(map(self._may_have_rows, others))
+            lose_rows = all(map(self._loses_gone_rows, copies))
             self._children[table.name] = Children(bool(copies), has_own, lose_rows)
         return self._children[table.name]
 

@@ -74,7 +74,8 @@ class ColumnMeanings:
 
         The caller appends the text to a warning.
         """
-        kind, wanted = table.kinds[column], debezium_types.new_column(schema, self._db.family, captured=True)
+        kind = table.kinds[column]
+        wanted = debezium_types.new_column(schema, self._db.family, captured=True)
         if kind is ColumnKind.BYTES and schema.type == "string" and binary_mode == "bytes":
             effect = "text is decoded as Base64"
         elif kind is ColumnKind.FLOAT and schema.type == "string":

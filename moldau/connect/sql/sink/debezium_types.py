@@ -43,9 +43,13 @@ _SQLITE_DIGITS = 15
 _MYSQL_BITS = 64
 _SRID_FLAG = 0x20000000  # In PostGIS's extended WKB, this bit of the type code says that an SRID follows.
 
-_TIME, _DATA = "io.debezium.time.", "io.debezium.data."
-_DECIMAL, _BITS, _POINT = f"{_DATA}VariableScaleDecimal", f"{_DATA}Bits", f"{_DATA}geometry.Point"
-_LINE, _CIRCLE = f"{_DATA}geometry.Line", f"{_DATA}geometry.Circle"
+_TIME = "io.debezium.time."
+_DATA = "io.debezium.data."
+_DECIMAL = f"{_DATA}VariableScaleDecimal"
+_BITS = f"{_DATA}Bits"
+_POINT = f"{_DATA}geometry.Point"
+_LINE = f"{_DATA}geometry.Line"
+_CIRCLE = f"{_DATA}geometry.Circle"
 _GEOMETRIES = (_POINT, _LINE, _CIRCLE, f"{_DATA}geometry.Geometry", f"{_DATA}geometry.Geography")
 _ISO_TEXTS = tuple(_TIME + name for name in ("ZonedTimestamp", "IsoDate", "IsoTime", "IsoTimestamp"))
 # The schemas for Unix times in fields that a setting declares to be timestamps.
@@ -158,7 +162,9 @@ def reader(
     `captured` says that the field is in a change event. `is_flattened` says that a transform extracted the field from a
     change event. `binary_mode` is the source's encoding of bytes.
     """
-    kind, name, is_captured = kind_of(column), schema.name or "", captured or is_flattened
+    kind = kind_of(column)
+    name = schema.name or ""
+    is_captured = captured or is_flattened
     if schema.type == "array" and schema.items is not None:
         if isinstance(column, sa.ARRAY):
             item = reader(schema.items, column.item_type, family, captured=captured)
@@ -317,7 +323,8 @@ def _bits_value(length: int | None, value: Any) -> Any:
 
 def _wkb(value: dict[str, Any]) -> tuple[bytes, int]:
     """Return a geometry's well-known binary (WKB) and SRID. Raise ValueError if they are invalid."""
-    wkb, srid = value.get("wkb"), value.get("srid") or 0
+    wkb = value.get("wkb")
+    srid = value.get("srid") or 0
     if not isinstance(wkb, bytes) or len(wkb) < 5 or type(srid) is not int or not 0 <= srid < 2**32:
         raise ValueError(f"{abbreviate_value(value)} is not a geometry")
     return wkb, srid
@@ -354,7 +361,8 @@ def _shape_text(value: dict[str, Any]) -> str:
         shape = extensions.get("type")
         if shape not in ("lseg", "path", "box", "polygon"):
             return _extended_wkb(value)
-        wkb, is_ring = _wkb(value)[0], shape in ("box", "polygon")
+        wkb = _wkb(value)[0]
+        is_ring = shape in ("box", "polygon")
         # The slice skips the WKB header, which has the type and the counts.
         pairs = struct.iter_unpack("<dd" if wkb[0] else ">dd", wkb[13 if is_ring else 9 :])
         points = [f"({x},{y})" for x, y in pairs]

@@ -42,7 +42,9 @@ def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChang
     A field is not replaced if it is part of the key, or if its column cannot hold the exact value. Nor is it replaced
     if a transform or a stream program has changed it since it was captured.
     """
-    fields, schemas, unfit = change.fields or {}, {}, {}
+    fields = change.fields or {}
+    schemas = {}
+    unfit = {}
     for field, (nearest, text) in find_texts(record.headers).items():
         if field not in fields or header_form(fields[field]) != nearest or (column := table.column(field)) is None:
             continue
@@ -51,7 +53,8 @@ def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChang
             continue
         kind = table.kinds[column]
         if _UNSIGNED.fullmatch(text):
-            fields, schemas[field] = {**fields, field: Decimal(text)}, _UNSIGNED_64
+            fields = {**fields, field: Decimal(text)}
+            schemas[field] = _UNSIGNED_64
         elif _TEMPORAL.fullmatch(text):
             if kind not in _TEMPORAL_KINDS:
                 continue

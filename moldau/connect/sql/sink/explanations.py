@@ -46,11 +46,13 @@ class Explanations:
         if name != self.table:
             # Finish pending statements first, so that their errors are attributed to the previous table.
             self._db.finish()
-            self.table, self.schemas = name, {}
+            self.table = name
+            self.schemas = {}
 
     def reason(self, error: BaseException) -> str:
         """Return why a record was rejected, with advice. Call this after the rollback to a savepoint."""
-        line, name = advice.first_line(error), self.table
+        line = advice.first_line(error)
+        name = self.table
         if name is None:
             return line
         if self._replica.is_captured and (step := self._step_for_type(name, error)):

@@ -32,7 +32,8 @@ from moldau.connect.sql.values import ColumnKind
 from moldau.serialization.changes.wrappers import unwrapped_key
 
 # The delete event has the new key in a header, and the create event has the old key.
-NEW_KEY, OLD_KEY = "__debezium.newkey", "__debezium.oldkey"
+NEW_KEY = "__debezium.newkey"
+OLD_KEY = "__debezium.oldkey"
 
 _NAME = TableName(None, KEY_CHANGES_TABLE)
 _COLUMNS: dict[str, sa.types.TypeEngine[Any]] = {"id": sa.String(64), "content": sa.LargeBinary()}
@@ -70,7 +71,9 @@ class KeyChanges:
 
         Fields whose values the target does not have are left out.
         """
-        table, saved, key = self._tables.get(name), self._tables.get(_NAME), (self._id(name, lsn),)
+        table = self._tables.get(name)
+        saved = self._tables.get(_NAME)
+        key = (self._id(name, lsn),)
         if table is None:
             return {}
         values: dict[str, Any] | None = None

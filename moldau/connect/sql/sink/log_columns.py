@@ -132,7 +132,8 @@ class LogColumns:
         Return the adapted changes, and the values that did not fit, by the index of their record.
         """
         left_out: dict[int, dict[str, Any]] = {}
-        table, result = self._tables.get(name), list(changes)
+        table = self._tables.get(name)
+        result = list(changes)
         rows: dict[int, dict[str, Any]] = {}
         # The renames apply to the whole batch, so that a field gets the same column in every row.
         names: dict[str, str] = {}

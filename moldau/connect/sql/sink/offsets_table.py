@@ -305,7 +305,8 @@ class SinkOffsetsTable:
         moves: dict[TopicPartition, dict[str, object]] = {}
         # Write the rows in a fixed order, so that two tasks cannot deadlock.
         for place, offset in sorted(after.items()):
-            known, topic_id = self.known.get(place), self._ids.get(place.topic)
+            known = self.known.get(place)
+            topic_id = self._ids.get(place.topic)
             columns = self._last_record_columns(last_records.get(place))
             if known is None:
                 try:

@@ -55,12 +55,14 @@ class OwnColumns:
 
         Releases 0.2 and 0.3 removed exactly such fields from log records.
         """
-        value, common = row[field], SOURCE_OF[field]
+        value = row[field]
+        common = SOURCE_OF[field]
         if common == "severity":
             return severity_of_level(value) is not None
         if common == "message":
             return value is not None and value == row.get("message")
-        own_ms, common_ms = self._millis(value), self._millis(row.get("timestamp"))
+        own_ms = self._millis(value)
+        common_ms = self._millis(row.get("timestamp"))
         # One of the two times is missing, perhaps because a transform renamed `timestamp`. Judge by the value's format
         # instead.
         if own_ms is None or common_ms is None:
@@ -72,7 +74,8 @@ class OwnColumns:
 
         This is for a field whose time has no zone. Return None if no UTC offset explains the difference.
         """
-        own_ms, common_ms = self._millis(row[field]), self._millis(row.get("timestamp"))
+        own_ms = self._millis(row[field])
+        common_ms = self._millis(row.get("timestamp"))
         return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
 
     def _find(self, table: SqlTable) -> frozenset[str]:

@@ -79,7 +79,8 @@ def with_json_texts(
 
     Raise ValueError if that header is invalid.
     """
-    (fields, key), depths = change, options.view_of(record).json_depths
+    fields, key = change
+    depths = options.view_of(record).json_depths
     lists = {name: fields[name] for name in depths if fields and type(fields.get(name)) is list}
     texts = {
         name: _quoted(value, depths.get(name, -1))
@@ -106,7 +107,8 @@ def _quoted(value: Any, depth: int) -> Any:
 
 def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     """Return the record's primary key by field name. Raise ValueError if the key is missing or has a null."""
-    mode, names = options.pk_mode, options.pk_fields
+    mode = options.pk_mode
+    names = options.pk_fields
     if mode == "none":
         return {}
     if mode == "kafka":
@@ -179,7 +181,8 @@ def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> di
             key = _decode_json(key)
     if not isinstance(key, list) or not key:
         raise ValueError(f"its key is a single value: {setting} must name exactly one column")
-    parts, fields = dict(zip(names, key, strict=False)), value if isinstance(value, dict) else {}
+    parts = dict(zip(names, key, strict=False))
+    fields = value if isinstance(value, dict) else {}
     is_swapped = any(name in fields and fields[name] != part and fields[name] in key for name, part in parts.items())
     if len(names) != len(key):
         raise ValueError(
@@ -192,7 +195,8 @@ def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> di
 
 def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
     """Return whether the key is an array of several items, and the value's field `column` equals one of them."""
-    key, fields = record.key, record.value
+    key = record.key
+    fields = record.value
     if isinstance(key, str) and key.startswith("["):
         with suppress(msgspec.DecodeError, RecursionError):
             key = _decode_json(key)
@@ -205,7 +209,8 @@ def other_key_field(record: SinkRecord, column: str) -> str | None:
 
     Return None if the value lacks `column`, if `column` equals the key, or if no field equals the key.
     """
-    key, fields = record.key, record.value
+    key = record.key
+    fields = record.value
     if not isinstance(key, str | int) or not isinstance(fields, dict) or column not in fields:
         return None
     equal = [name for name, value in fields.items() if isinstance(value, str | int) and str(value) == str(key)]

@@ -140,7 +140,8 @@ class RowWriter:
         if not records:
             return records
         self.errors.enter(name)
-        options, replica = self._options, self._replica
+        options = self._options
+        replica = self._replica
         sample = next((record for record in records if record.value is not None), records[0])
         is_copy = options.insert_mode != "insert" and options.pk_mode in ("record_key", "record_value")
         # A table that stores whole change events does not mirror the source table.
@@ -168,12 +169,14 @@ class RowWriter:
 
         Do nothing if the table's name, key or columns depend on the records.
         """
-        options, topic = self._options, view.routed_topic
+        options = self._options
+        topic = view.routed_topic
         keys_by_mode = {"record_key": options.pk_fields or list(view.key), "record_value": options.pk_fields}
         keys = keys_by_mode.get(options.pk_mode, ())
         if topic is None or self._tables.by_source or not (keys or options.pk_mode == "none"):
             return
-        name, declared = self._tables.name_for(topic), declared_types(options, view, topic)
+        name = self._tables.name_for(topic)
+        declared = declared_types(options, view, topic)
         if declared and all(map(declared.get, [*declared, *keys])) and self._tables.get(name) is None:
             self._tables.fitted(name, declared, keys, partial(self._with_declared, name, declared, lambda _: {}))
 
@@ -344,7 +347,8 @@ class RowWriter:
 
     def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Write captured rows without a key. A record with the header `OLD_ROW` deletes its row instead."""
-        table, options = self._tables.get(name), replace(self._options, pk_mode="none")
+        table = self._tables.get(name)
+        options = replace(self._options, pk_mode="none")
         records = self._added.with_defaults(name, table, self._untyped.checked(name, table, records, captured=True))
         self._write_changes(name, records, [change_of(options, record) for record in records], True)
 
@@ -365,7 +369,8 @@ class RowWriter:
 
     def holds(self, name: TableName, record: SinkRecord) -> bool:
         """Return whether the stored row with the record's key is known to have exactly the record's values."""
-        table, (fields, key) = self._tables.get(name), change_of(self._options, record)
+        table = self._tables.get(name)
+        fields, key = change_of(self._options, record)
         if table is None or fields is None:
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), False), fields)
@@ -379,7 +384,8 @@ class RowWriter:
 
     def differs(self, name: TableName, record: SinkRecord) -> bool:
         """Return whether the table has a row with the record's key, but with other values than the record."""
-        table, (fields, key) = self._tables.get(name), change_of(self._options, record)
+        table = self._tables.get(name)
+        fields, key = change_of(self._options, record)
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), True), fields)
@@ -453,7 +459,9 @@ class RowWriter:
         Events from before that replacement are applied one by one. If the target table needs the new primary key first,
         raise NeedsMigration.
         """
-        table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
+        table = self._tables.get(name)
+        keys = tuple(changes[0].key)
+        primary_keys = self.primary_keys
         if table is None or not primary_keys.differs(table, keys, records[-1]):
             self._write_changes(name, records, changes, captured)
             self._last_written = records[-1]
@@ -464,7 +472,8 @@ class RowWriter:
         is_stale = not may_work or primary_keys.is_stale(table, changes[-1])
         if is_stale:
             indexes = primary_keys.without_awaiting(records)
-            records, changes = [records[index] for index in indexes], [changes[index] for index in indexes]
+            records = [records[index] for index in indexes]
+            changes = [changes[index] for index in indexes]
             if not records:
                 return
         is_due = is_stale and primary_keys.begins_snapshot
@@ -502,13 +511,15 @@ class RowWriter:
 
         All changes have the same key fields. `by_lookup` looks up each row instead of using the database's upsert.
         """
-        options, keys = self._options, tuple(changes[0].key)
+        options = self._options
+        keys = tuple(changes[0].key)
         ids = [(id(record.value_schema), id(record.key_schema)) for record in records]
         samples = dict(zip(ids, records, strict=True))
         schemas = {form: field_schemas(options, record, changes[0].key) for form, record in samples.items()}
         known = list(schemas.values())
         self.errors.schemas = known[-1]
-        unfit, left_out = self.logs.unfit, dict[int, dict[str, Any]]()
+        unfit = self.logs.unfit
+        left_out = dict[int, dict[str, Any]]()
         if unfit.packed:
             changes = [unfit.with_packed(name, *pair) for pair in zip(changes, records, strict=True)]
         written, fields = _written(changes)
@@ -626,7 +637,8 @@ class RowWriter:
 
         Return the new changes, and the schemas of the values that may need a wider column.
         """
-        exact_changes, schemas = [], dict[str, Schema]()
+        exact_changes = []
+        schemas = dict[str, Schema]()
         for record, change in zip(records, changes, strict=True):
             exact = exact_row(self._db.family, table, record, change)
             for field, text in exact.unfit.items():
@@ -773,7 +785,8 @@ class RowWriter:
         fields: Sequence[str],
     ) -> Types:
         """Choose column types for new fields from a view's declared types. `infer` chooses the other types."""
-        types, is_new = dict(infer(fields)), self._tables.get(name) is None
+        types = dict(infer(fields))
+        is_new = self._tables.get(name) is None
         # A new table gets all declared columns, because the first records may predate some of the view's columns.
         fields = [*fields, *declared] if is_new else fields
         # If the sink may not add columns, a field that is always null needs no column.

@@ -199,7 +199,8 @@ class TargetTables:
         `types_of` gives the types of new columns, and a field without a type gets no column. `fill` is called after
         columns were added. Raise UnusableTable or ValueError if the settings or the database do not allow the change.
         """
-        table, options = self.get(name), self._options
+        table = self.get(name)
+        options = self._options
         missing = [field for field in fields if table is None or table.column(field) is None]
         if table is not None and not missing:
             return table
@@ -243,7 +244,8 @@ class TargetTables:
 
     def add_if_possible(self, table: SqlTable, types: Types) -> None:
         """Add optional columns. Skip the columns that the database rejects or has no room for."""
-        name, database = table.name, self._db
+        name = table.name
+        database = self._db
         columns = {self.identifier(field): type_ for field, type_ in types.items() if not self.is_denied(name, field)}
         columns = dict(islice(columns.items(), self.room(table)))
         if not columns:

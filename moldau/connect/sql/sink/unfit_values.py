@@ -130,9 +130,11 @@ class UnfitValues:
                 for index, value in of_field.items():
                     if not self._fit(table, field, [value]):
                         unfit[index][field] = value
-        table, result = self._with_column(table) if unfit else table, list(changes)
+        table = self._with_column(table) if unfit else table
+        result = list(changes)
         for index, row in rows.items() if table.column(UNFIT) else ():
-            moved, text = unfit[index], row.get(UNFIT)
+            moved = unfit[index]
+            text = row.get(UNFIT)
             readable = {field: _readable(table, field, value) for field, value in moved.items() if field in row}
             if moved:
                 text = self._text(table.name, moved if text is None else moved | {UNFIT: text})
@@ -157,7 +159,8 @@ class UnfitValues:
         """
         if (column := table.column(field)) is None or column in table.traits.not_null:
             return column is not None
-        kind, family = table.kinds[column], self._db.family
+        kind = table.kinds[column]
+        family = self._db.family
         # MariaDB's JSON type is a text column with a check.
         is_checked_json = kind is ColumnKind.TEXT and self._db.is_json(table, column)
         try:
@@ -179,7 +182,8 @@ class UnfitValues:
 
     def _widened(self, table: SqlTable, field: str, values: Collection[Any]) -> SqlTable:
         """Widen a BIGINT column if the values include fractions or larger numbers, and return the table."""
-        column, database = table.column(field), self._db
+        column = table.column(field)
+        database = self._db
         numbers = [value for value in values if type(value) in (int, float, Decimal)]
         if column is None or not isinstance(table.columns[column], sa.BigInteger) or table.traits.is_view:
             return table

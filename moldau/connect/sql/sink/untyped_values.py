@@ -69,7 +69,8 @@ class UntypedValues:
         """
         if not captured and not any(record.headers for record in records):
             return records
-        checked, inferred = list(records), set[str]()
+        checked = list(records)
+        inferred = set[str]()
         for index, record in enumerate(records):
             for side, schema in (("value", record.value_schema), ("key", record.key_schema)):
                 if is_typed(schema) or type(row := getattr(record, side)) is not dict:
@@ -95,7 +96,8 @@ class UntypedValues:
         `inferred` collects the fields that get new columns. Only the first value of such a field is checked, so the
         result does not depend on batching.
         """
-        options, decoded = self._options, {}
+        options = self._options
+        decoded = {}
         for field, value in row.items():
             if value is None or field in options.field_types or (not captured and _METADATA.search(field)):
                 continue
@@ -104,7 +106,8 @@ class UntypedValues:
             column = None if table is None else table.column(field)
             if table is not None and column is not None:
                 type_ = table.columns[column]
-                doubt, alternative = _doubt_for_column(value, type_), ""
+                doubt = _doubt_for_column(value, type_)
+                alternative = ""
                 # In a flattened record, accept a number as milliseconds if it gives a plausible date, or if the column
                 # has millisecond precision.
                 if doubt and not captured and type(value) is int:

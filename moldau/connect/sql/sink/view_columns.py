@@ -43,7 +43,8 @@ def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str
     is_written = options.is_written or (lambda _topic, _field: True)
     types = {name: text for name, text in view.fields.items() if name in options.pk_fields or is_written(topic, name)}
     if view.fields and options.pk_mode == "record_key":  # The parts of the record key replace the value's fields.
-        names, parts = options.pk_fields or view.key, view.key
+        names = options.pk_fields or view.key
+        parts = view.key
         if matched_key_fields(options, view) not in ([], list(names)):
             parts = view.fields
         # Match the configured key columns to the parts of the key by position.

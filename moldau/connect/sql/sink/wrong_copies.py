@@ -42,7 +42,9 @@ class WrongCopies:
     """
 
     def __init__(self, database: Database, connector: str, counts: Counter[str]) -> None:
-        self._db, self._connector, self._counts = database, connector, counts
+        self._db = database
+        self._connector = connector
+        self._counts = counts
         self._is_own = sa.and_(OFFSETS.c.connector == connector, OFFSETS.c.topic.startswith(_PREFIX))
         self._may_exist = True
 

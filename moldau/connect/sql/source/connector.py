@@ -28,7 +28,8 @@ logger = logging.getLogger("moldau.connect")
 
 _WAITING_MS = 50  # the polling interval while rows are waiting for open transactions
 _LEAST_MS = 10
-_DIVIDE_MS, _LEAST_DIVIDE_MS = 60_000, 1000
+_DIVIDE_MS = 60_000
+_LEAST_DIVIDE_MS = 1000
 _INEXACT_TIMES = {
     "truncated_times": "has microseconds, and Kafka Connect's times keep only milliseconds; "
     "set timestamp.granularity={} to keep them",
@@ -146,7 +147,8 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                     if self.masked_query:
                         raise RuntimeError(f"the query failed: {reason}") from None
                     raise
-                database, self._database = self._database, None
+                database = self._database
+                self._database = None
                 database.close()
                 self._open()
             else:

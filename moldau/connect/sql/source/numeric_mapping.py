@@ -12,11 +12,15 @@ from typing import Any
 from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.records import Schema
 
-NONE, PRECISION_ONLY, BEST_FIT, EAGER_DOUBLE = "none", "precision_only", "best_fit", "best_fit_eager_double"
+NONE = "none"
+PRECISION_ONLY = "precision_only"
+BEST_FIT = "best_fit"
+EAGER_DOUBLE = "best_fit_eager_double"
 
 # Keyed by the number of decimal digits that the type can always hold.
 _INTEGERS = {2: Schema("int8", True), 4: Schema("int16", True), 9: Schema("int32", True), 18: Schema("int64", True)}
-_DOUBLE, _DOUBLE_DIGITS = Schema("double", True), 15
+_DOUBLE = Schema("double", True)
+_DOUBLE_DIGITS = 15
 
 
 def mapped(

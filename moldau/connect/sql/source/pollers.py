@@ -162,9 +162,11 @@ class TablePoller(ABC):
     def _with_key(self, record: SourceRecord) -> SourceRecord:
         """Return the record with a key that is built from its row's key columns."""
         assert record.value_schema is not None
-        row, fields = record.value, record.value_schema.fields
+        row = record.value
+        fields = record.value_schema.fields
         if len(self._key) == 1:
-            key, schema = row[self._key[0]], fields[self._key[0]]
+            key = row[self._key[0]]
+            schema = fields[self._key[0]]
         else:
             key = {name: row[name] for name in self._key}
             schema = Schema("struct", fields={name: fields[name] for name in self._key})
@@ -190,7 +192,8 @@ class BulkPoller(TablePoller):
         """Yield all rows of the table or query in batches, from one database snapshot."""
         with self._db.snapshot():
             self._refresh_columns()
-            name, streamed = self._table.name, {"stream_results": True}
+            name = self._table.name
+            streamed = {"stream_results": True}
             is_plain = all(isinstance(column, sa.ColumnClause) for column in self._select.selected_columns)
             if isinstance(name, QueryText) and is_plain:
                 # Run the query directly, because some databases ignore ORDER BY in a subquery.
@@ -257,7 +260,8 @@ class IncrementingPoller(TablePoller):
             self._refresh_columns()
             same = self._select.add_columns(self._column).where(self._column == self._last)
             rows = self._db.connection.execute(same).all()
-        count, seen = self._count, self._seen
+        count = self._count
+        seen = self._seen
         self._count, self._seen = len(rows), Counter(map(_digest, rows))
         if count is None or len(rows) <= count:
             return None
@@ -531,7 +535,9 @@ class TimestampPoller(TablePoller):
             starts = frozenset(start.astimezone(self._zone).replace(tzinfo=None) for start in starts)
         self.is_waiting = not self._settling.is_over(self._from.writers(), 0.0, 0.0)
         if not self.is_waiting:
-            self._until, self._settling, self._open = self._settling.number, None, starts
+            self._until = self._settling.number
+            self._settling = None
+            self._open = starts
             for start in starts:
                 if start <= self._until and not self._has_passed(start):
                     self._skipped[start] = None

@@ -35,7 +35,8 @@ class ReadAheadBuffer:
 
     def put(self, rows: Rows) -> None:
         """Buffer a query's result."""
-        self._rows, self._taken = rows, 0
+        self._rows = rows
+        self._taken = 0
 
     def raise_limit(self) -> None:
         """Raise the next query's limit, as far as memory allows for rows of the current size."""
@@ -49,7 +50,8 @@ class ReadAheadBuffer:
 
         The limit is exceeded only to avoid splitting rows that must stay together.
         """
-        rows, first = self._rows, self._taken
+        rows = self._rows
+        first = self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):
             tail = slice(-self._together, None)
@@ -65,4 +67,5 @@ class ReadAheadBuffer:
 
     def clear(self) -> None:
         """Drop the buffered rows, which will be read again."""
-        self._rows, self._taken = (), 0
+        self._rows = ()
+        self._taken = 0

@@ -88,7 +88,8 @@ class _Query(Relation):
         # The generic dialect guesses types from sample rows, so a second guess could differ without any real change.
         if isinstance(self._db, GenericDatabase):
             return False
-        before, self.table = self.table, describe(self._db, QueryText(None, self.table.name.table), {})
+        before = self.table
+        self.table = describe(self._db, QueryText(None, self.table.name.table), {})
         return self.table.shape != before.shape
 
     def is_unique(self, column: str) -> bool:
@@ -136,7 +137,8 @@ def describe(database: Database, query: QueryText, expected: Mapping[str, TypeEn
 def _sampled(database: Database, select: sa.Select[Any], expected: Mapping[str, TypeEngine[Any]]) -> Columns:
     """Infer a query's column types from its first rows, because the DB-API has no portable types."""
     result = database.connection.execute(select.limit(_SAMPLE_ROWS))
-    names, rows = list(map(str, result.keys())), result.all()
+    names = list(map(str, result.keys()))
+    rows = result.all()
     columns: Columns = []
     for place, name in enumerate(names):
         values = [row[place] for row in rows if row[place] is not None]

@@ -224,17 +224,20 @@ class SqlSourceSettings(JdbcSettings):
 
         Raise ValueError if a column mapping has no entry for the table, or several.
         """
-        counting, timestamps = self.counting, self.timestamps
+        counting = self.counting
+        timestamps = self.timestamps
         if self.counting_by_table and "incrementing" in self.mode:
             [counting] = mapped_columns(column_mapping(self.counting_by_table), database, name)
         if self.timestamps_by_table and "timestamp" in self.mode:
             timestamps = mapped_columns(column_mapping(self.timestamps_by_table), database, name)
-        rows, suffix = self.rows, self.suffix.strip("; ")
+        rows = self.rows
+        suffix = self.suffix.strip("; ")
         if self.mode == "bulk":
             suffix = "" if self.query else suffix
         # Polling queries already have a LIMIT clause, so use the suffix's limit as the batch size.
         elif limit := _ROW_LIMIT.fullmatch(suffix):
-            rows, suffix = min(rows, int(limit[1] or limit[2])), ""
+            rows = min(rows, int(limit[1] or limit[2]))
+            suffix = ""
         return PollerSettings(
             self.mode,
             counting,

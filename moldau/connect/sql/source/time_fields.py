@@ -16,7 +16,9 @@ from typing import Any
 
 from moldau.connect.records import Schema
 
-MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT = "connect_logical", "micros_logical", "micros_iso_datetime_string"
+MILLISECONDS = "connect_logical"
+MICROSECONDS = "micros_logical"
+MICROSECONDS_TEXT = "micros_iso_datetime_string"
 _NANOSECONDS_TEXT = "nanos_iso_datetime_string"
 # The granularities that represent a time as a number since 1970. Each maps to its units per microsecond.
 _SINCE_EPOCH = {"micros_long": 1, "micros_string": 1, "nanos_long": 1000, "nanos_string": 1000}
@@ -24,7 +26,8 @@ GRANULARITIES = (MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT, _NANOSECONDS_TEX
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
-_TEXT, _LONG = Schema("string", optional=True), Schema("int64", optional=True)
+_TEXT = Schema("string", optional=True)
+_LONG = Schema("int64", optional=True)
 _MICROS = {
     schema.type: schema for schema in (Schema("time", True, micros=True), Schema("timestamp", True, micros=True))
 }

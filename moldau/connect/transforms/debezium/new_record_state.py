@@ -131,7 +131,8 @@ class ExtractNewRecordState(ReadsStructs):
                 return None
             record.headers = [*record.headers, *((added.name, b"d") for added in self._headers if added.field == "op")]
             return record
-        envelope, schema = envelope_of(record), record.value_schema
+        envelope = envelope_of(record)
+        schema = record.value_schema
         if envelope is None:
             return record
         side = "before" if envelope.get("after") is None else "after"

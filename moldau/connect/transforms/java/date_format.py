@@ -67,7 +67,8 @@ def means_week_year(letters: Collection[str]) -> bool | None:
     The week year is the year to which a date's week belongs. Around New Year, it can differ from the calendar year. A
     pattern with a month needs the calendar year, and a pattern with a week needs the week year.
     """
-    has_week, has_date = "w" in letters, any(letter in letters for letter in "MLdD")
+    has_week = "w" in letters
+    has_date = any(letter in letters for letter in "MLdD")
     return None if has_week and has_date else has_week
 
 
@@ -122,7 +123,8 @@ class DateFormat:
                 at += len(part)
                 continue
             is_fixed = isinstance(following, _Field) and following.is_numeric
-            start, (value, at) = at, _read(part, text, at, is_fixed)
+            start = at
+            value, at = _read(part, text, at, is_fixed)
             if part.letter == "S" and value and at - start != 3:
                 report("reads a fraction of a second as a number of milliseconds, so .5 becomes 5 ms")
             letter = {"L": "M", "Z": "z", "X": "z", "k": "H", "h": "K", "u": "E"}.get(part.letter, part.letter)
@@ -166,7 +168,8 @@ def _date_of(day: int) -> tuple[int, int, int]:
 
     Dates before 15 October 1582 are Julian.
     """
-    centuries, days = 0, day + _JULIAN_DAY_1970 + 32_082
+    centuries = 0
+    days = day + _JULIAN_DAY_1970 + 32_082
     if day >= _GREGORIAN_FROM:
         days -= 38
         centuries = (4 * days + 3) // 146_097

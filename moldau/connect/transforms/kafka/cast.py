@@ -143,7 +143,8 @@ class Cast(ReadsStructs, DataTransform):
         if value is None:
             return None
         if type(value) is msgspec.Raw:
-            written, value = value, msgspec.json.decode(value)
+            written = value
+            value = msgspec.json.decode(value)
             if target == "string" and type(value) is float:  # keep the original digits, as in 19.90
                 return scalar_text(written).strip()
         if not isinstance(value, dict | list | tuple):

@@ -99,9 +99,11 @@ class InsertField(ReadsStructs):
         if schema is not None:
             schema = self._schemas.get(schema)
         if self.on_key:
-            record.key, record.key_schema = fields, schema
+            record.key = fields
+            record.key_schema = schema
         else:
-            record.value, record.value_schema = fields, schema
+            record.value = fields
+            record.value_schema = schema
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
@@ -293,7 +295,8 @@ class MaskField(_RemovesFields):
             self._note_columns(fields, self._names)
         for name in self._names:
             if isinstance(value := fields.get(name), Column):
-                value.must_be_text, value = True, ""
+                value.must_be_text = True
+                value = ""
             fields[name] = self._masked(name, value, "")
         return fields
 

@@ -32,7 +32,8 @@ _STEP = re.compile(r"(?:`(?P<quoted>.*?)(?<!\\)`|(?!`)(?P<plain>[^.]*))(?P<dot>\
 
 def field_path(text: str) -> list[str]:
     """Split a field path in Kafka's V2 syntax into names. Raise ValueError if a backtick is not closed."""
-    steps, at = [], 0
+    steps = []
+    at = 0
     while match := _STEP.match(text, at):
         steps.append(match["plain"] if match["quoted"] is None else match["quoted"].replace("\\`.", "`."))
         if not match["dot"]:
@@ -85,7 +86,8 @@ class ExtractField(ReadsStructs, DataTransform):
             fields, extended = self._objects.added_to(self.read_struct(data, schema), schema)
             return fields.get(self._flat_name), field_schema(extended or schema, self._flat_name)
         for depth, name in enumerate(self._path, 1):
-            parent, schema = schema, field_schema(schema, name)
+            parent = schema
+            schema = field_schema(schema, name)
             if data is not None:
                 data = fields_of(data, parent).get(name)
                 if data is None and (depth < len(self._path) or self.replaces_nulls_in(parent)):
@@ -144,7 +146,8 @@ class Flatten(DataTransform):
         return self._flatten(fields, "", {}) if dict in map(type, fields.values()) else fields
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
-        fields, flat = fields_of(data, schema), self._schemas.get(schema)
+        fields = fields_of(data, schema)
+        flat = self._schemas.get(schema)
         return self._flatten_struct(fields, schema, "", dict.fromkeys(flat.fields)), flat
 
     def _flatten(self, fields: dict[str, Any], parent: str, flat: dict[str, Any]) -> dict[str, Any]:

@@ -49,7 +49,9 @@ class Keep(LogTransform):
         return None
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
-        test, shared, drops_when = self._test, Record(records.topic, None, records.key), self.drops_when
+        test = self._test
+        shared = Record(records.topic, None, records.key)
+        drops_when = self.drops_when
         return self.kept(records, [bool(test(readable(value), shared)) is not drops_when for value in records.values])
 
 

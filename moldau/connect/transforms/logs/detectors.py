@@ -137,11 +137,13 @@ def _card_length(match: re.Match[str]) -> int:
     if match[0].isdigit():
         if not is_card(match[0]):
             return 0
-        text, (start, end) = match.string, match.span()
+        text = match.string
+        start, end = match.span()
         around = (_HEXADECIMAL.match(side) for side in (text[max(0, start - 32) : start][::-1], text[end : end + 32]))
         # Digits within a run of 32 or more hexadecimal characters belong to a hash or an id.
         return 0 if end - start + sum(run.end() for run in around if run) >= 32 else end - start
-    digits, length = "", 0
+    digits = ""
+    length = 0
     for group in _GROUP.finditer(match[0]):  # test after each group, because an expiry date or security code may follow
         digits += group[1] or ""
         if group[1] and len(digits) >= 13 and is_card(digits):

@@ -34,7 +34,8 @@ def decoded_forms(text: str) -> Sequence[TextForm]:
     """Return the forms of a text after decoding each level of escapes, or () if it has no escapes."""
     if _QUERY_ESCAPE.search(text) is None:
         return ()
-    forms, form = [], TextForm(text)
+    forms = []
+    form = TextForm(text)
     for _ in range(MOST_LEVELS):
         if _PLUS.search(form.text):
             forms.append(form.decoded(_QUERY_ESCAPE))
@@ -51,7 +52,8 @@ def matches_in(detector: Detector, text: str, forms: Sequence[TextForm]) -> dict
         starts = {end: start for start, end in matches}
         delimited = {start for start, _ in matches} if detector.is_delimited else ()
         for first, last in detector.find(form.text):
-            start, end = form.original(first, is_end=False), form.original(last, is_end=True)
+            start = form.original(first, is_end=False)
+            end = form.original(last, is_end=True)
             if start in delimited:
                 continue  # a decoded quote or bracket is a part of the value, and does not delimit it
             if end in starts and _is_in_escape_before(text, starts[end], start):

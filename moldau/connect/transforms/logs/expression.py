@@ -59,7 +59,8 @@ def compile_expression(
 class _LogCompiler(ExpressionCompiler):
     example = "status == 500 and not path.startswith('/health')"
     depth_max = 100
-    functions, operators = operations.FUNCTIONS, operations.OPERATORS
+    functions = operations.FUNCTIONS
+    operators = operations.OPERATORS
     _is_true = staticmethod(operations.is_true)
 
     def __init__(self, setting: str, source: str, timeout_ms: int, named_fields: list[NamedField]) -> None:
@@ -145,7 +146,8 @@ class _LogCompiler(ExpressionCompiler):
             if "severity" in names or levels:
                 return lambda one, other: order(severity_rank(one), severity_rank(other))
             return order
-        is_identity, is_membership = isinstance(sign, ast.Is | ast.IsNot), isinstance(sign, ast.In | ast.NotIn)
+        is_identity = isinstance(sign, ast.Is | ast.IsNot)
+        is_membership = isinstance(sign, ast.In | ast.NotIn)
         if is_identity and ast.unparse(right) not in ("None", "True", "False", *CONSTANTS):
             self._reject(right, "`is` compares only with None, True and False; use ==")
         test = operations.is_in if is_membership else operations.equal

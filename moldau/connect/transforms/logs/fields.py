@@ -147,7 +147,8 @@ class DropFields(MasksCopies):
 
     def apply(self, record: Record) -> Record:
         """Drop the matching fields and update the schema. In a log record, also mask their values in other fields."""
-        schema, fields = record.value_schema, parsed(record.value)
+        schema = record.value_schema
+        fields = parsed(record.value)
         is_log = type(fields) is dict and self._removal.applies_to(fields)
         removed: list[tuple[str, Any]] = []
         record.value = kept = self._without(fields if is_log else record.value, removed, is_log)
@@ -217,7 +218,8 @@ class DropFields(MasksCopies):
         """Return the schema without the dropped fields, at any depth."""
         if schema.type == "array" and schema.items is not None:
             return structs.replace(schema, items=self._derive(schema.items, is_log, prefix))
-        kept, parts = {}, self._parts_of(tuple(schema.fields), prefix, is_log)
+        kept = {}
+        parts = self._parts_of(tuple(schema.fields), prefix, is_log)
         for name, field in schema.fields.items():
             dotted = prefix + name
             if self._stays(dotted):

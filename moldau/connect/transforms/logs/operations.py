@@ -169,7 +169,8 @@ def _arithmetic(compute: Binary) -> Binary:
     return computed
 
 
-_sum, _difference = _arithmetic(operator.add), _arithmetic(operator.sub)
+_sum = _arithmetic(operator.add)
+_difference = _arithmetic(operator.sub)
 OPERATORS: dict[type, Callable[..., Any]] = {
     ast.Add: lambda left, right: left + right if type(left) is type(right) is str else _sum(left, right),
     ast.Sub: _difference,

@@ -89,7 +89,8 @@ def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> d
     A time or severity in the text replaces the existing one. `message` is replaced only if it is the field that was
     parsed. Any other parsed field gets an underscore added to its name if `value` already uses that name.
     """
-    merged, fields = dict(value), line.fields
+    merged = dict(value)
+    fields = line.fields
     if line.timestamp is not None:
         merged["timestamp"] = line.timestamp
         merged.pop("timestamp_missing", None)

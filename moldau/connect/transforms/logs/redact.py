@@ -187,7 +187,8 @@ class Redact(MasksCopies, LogTransform):
 
         The second list has the new key of each record whose key was redacted too.
         """
-        values, record = records.values, Record(records.topic, None, records.key)
+        values = records.values
+        record = Record(records.topic, None, records.key)
         suspects = self._redactor.suspects(values)
         if not suspects and not self._split_lines.endings:
             return values, []
@@ -258,7 +259,8 @@ class Redact(MasksCopies, LogTransform):
 
     def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
         """Redact a log record's fields. Then mask the redacted text wherever it recurs in a field or header."""
-        redactor, fields = self._redactor, given
+        redactor = self._redactor
+        fields = given
         name = self.line_field(fields)
         line = fields.get(name)
         if type(line) is str and not self._is_exempt(name) and (rest := self._continued(record, line)) is not line:

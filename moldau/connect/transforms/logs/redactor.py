@@ -31,7 +31,8 @@ _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, MessagePack does not es
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\[\]]', re.DOTALL)
 _ARRAY_ENDS = re.compile(r"\s*+\]")
 _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")  # these control characters indicate binary data
-_LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
+_LEAST_CARD = 4 * 10**12
+_MOST_CARD = 10**19
 _MOST_NAMES = 4096
 _CHUNK = 64  # the number of values searched at once; larger chunks cause cache misses and page faults
 # The most candidate positions (hints) to check in a value. Each check takes a pass over the whole value.
@@ -275,7 +276,8 @@ class Redactor:
             """Return one JSON token redacted, tracking whether the enclosing names mark it as a secret."""
             nonlocal is_secret, previous
             literal, colon, digits = token.groups()
-            before_item, previous = previous, None
+            before_item = previous
+            previous = None
             if opened:
                 opened[-1][1] += 1
             if digits:
@@ -314,7 +316,8 @@ class Redactor:
 def _hinted_when_decoded(values: Sequence[bytes], searches: Sequence[Hints]) -> set[int]:
     """Return the indexes of the values that may have a match once their URL escapes are decoded."""
     decoded = {index: plain for index, value in enumerate(values) if (plain := percent_decoded(value)) is not None}
-    indexes, content = list(decoded), b"\n".join(decoded.values())
+    indexes = list(decoded)
+    content = b"\n".join(decoded.values())
     starts = list(accumulate((len(plain) + 1 for plain in decoded.values()), initial=0))
     hints = chain(positions(content, b"\\u"), positions(content, b"\\x"), *(search(content) for search in searches))
     return {indexes[bisect_right(starts, at) - 1] for at in hints}

@@ -138,7 +138,8 @@ def _is_secret_name(name: str) -> bool:
 
 def _value_after(word: re.Match[str], text: str) -> Span | None:
     """Return the span of the secret that follows a word such as "password", or None if no value follows."""
-    name, end = (word["word"] or "password").lower(), word.end()
+    name = (word["word"] or "password").lower()
+    end = word.end()
     before = text[max(0, word.start() - _LONGEST_NAME) : word.start()]
     if word["word"] and (sign := _SIGN.match(text, end)):
         return _assigned(word[0], before, sign, text)
@@ -161,7 +162,8 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
 
 def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | None:
     """Return the span of the secret in an assignment such as `password=...`, or None if it is a false alarm."""
-    name, start = word.lower(), sign.end()
+    name = word.lower()
+    start = sign.end()
     is_whole_word = not (sign["quote"] or before[-1:].isalnum() or before.endswith(("_", "-", ".")))
     # These are not secrets: "PWD=/home/ann" is the working directory in sudo's log, and "PASS: ..." is a test result.
     if is_whole_word and ((word == "PWD" and text.startswith("/", start)) or (name, sign["sign"]) == ("pass", ":")):

@@ -39,7 +39,8 @@ logger = logging.getLogger(__name__)
 _ENCODE = msgspec.json.Encoder(order="sorted").encode
 _EXCEPT = "An expression for the records that always pass, such as: severity >= 'error'."
 # Epoch milliseconds for the years 1973 to 5138. A number outside this range must be in another unit.
-_LEAST_MS, _MOST_MS = 10**11, 10**14
+_LEAST_MS = 10**11
+_MOST_MS = 10**14
 
 
 def _digest(value: Any) -> bytes:
@@ -105,7 +106,8 @@ class Sample(LogTransform):
         if (rate := self._rate_of(*self._facts(record.value, record))) is None:
             self.counts["dropped"] += 1
             return None
-        before, record.value = record.value, self._noted(record.value, rate, record)
+        before = record.value
+        record.value = self._noted(record.value, rate, record)
         if record.value_schema is not None and record.value is not before:
             record.value_schema = self._fitter.fit(record.value_schema, record.value)
         return record

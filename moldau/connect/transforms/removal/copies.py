@@ -36,7 +36,9 @@ COMPUTED = COMMON - {"message"}  # parsers compute these fields, so they are nev
 
 _MESSAGES = ("message", "rest")  # `rest` has the parts of a line that a parser has no field for
 _NO_VALUES = frozenset(("", "-", "null"))
-_SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
+_SHORTEST_WORD = 3
+_SHORTEST_CODE = 6
+_SHORTEST_DISTINCTIVE = 12
 _FIELD_NAME = re.compile(r"[A-Za-z_][A-Za-z_.-]*+[0-9]{0,2}")
 # Texts are first checked for the removed names with a quick substring test. With more names than this, the test is
 # skipped, because a full search is faster.
@@ -136,7 +138,8 @@ class Copies:
         self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
     ) -> Any:
         """Return the fields with the removed values masked, both in field values and in field names."""
-        result, renamed = fields, {}
+        result = fields
+        renamed = {}
         for name, value in fields.items():
             dotted = f"{prefix}{name}"
             if dotted in COMPUTED or (is_exempt is not None and is_exempt(dotted)):

@@ -32,7 +32,8 @@ def without_cut_words(fields: dict[str, Any], line_field: str, mask: Callable[[s
         return any(_has_token(word, text) for word in (head, tail) if text and text in word)
 
     def masked_text(text: str) -> str:
-        first, last = _head(text) if head else "", _tail(text) if tail else ""
+        first = _head(text) if head else ""
+        last = _tail(text) if tail else ""
         start = len(first) if head.startswith(first) and is_cut(first) else 0
         end = max(start, len(text) - len(last)) if tail.endswith(last) and is_cut(last) else len(text)
         if not start and end == len(text):

@@ -192,10 +192,12 @@ class ExcerptRemoval:
 
     def _after_parse(self, step: Step, record: Record, origin: int) -> None:
         """Track the excerpts that `Parse` has added, and give its fields the names that excerpts had taken."""
-        fields, settings = record.value, step.transform.settings
+        fields = record.value
+        settings = step.transform.settings
         parent: Path = ()
         if (target := settings["target.field"]) is not None and type(fields) is dict:
-            fields, parent = fields.get(target), (target,)
+            fields = fields.get(target)
+            parent = (target,)
         if type(fields) is not dict:
             return
         if not parent and (tracked := self._by_origin.get(origin)):
@@ -215,7 +217,8 @@ class ExcerptRemoval:
         excerpts: dict[Path, _Excerpt] = {}
         texts = [header.decode(errors="replace") for _, header in record.headers or () if type(header) is bytes]
         for path, fields in _leaves(record.value, ()):
-            name, value = path[-1], fields[path[-1]]
+            name = path[-1]
+            value = fields[path[-1]]
             if type(value) is str and path in tracked.by_path and id(value) not in tracked.by_id:
                 # An excerpt is still an excerpt after masking, or after user code has rewritten it without naming it.
                 is_masked = transform.removes_data or MASK in value

@@ -231,7 +231,8 @@ class FieldRemoval:
                 shortest_number=_SHORTEST_NUMBER,
             )
 
-        kept, built = after, self._built_fields.intersection(after) if self._built_fields else ()
+        kept = after
+        built = self._built_fields.intersection(after) if self._built_fields else ()
         copies = copies_without(())
         after = copies.in_fields(kept, built.__contains__ if built else None)
         for name in built:  # in a computed field, mask all removed values except those it was computed from
@@ -367,7 +368,8 @@ def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[
 @contextmanager
 def undone_on_error(transform: Transform, split_lines: SplitLines) -> Iterator[None]:
     """Restore a step's state if the block raises, so that the chain can repeat the batch record by record."""
-    counts, endings = transform.counts.copy(), split_lines.endings.copy()
+    counts = transform.counts.copy()
+    endings = split_lines.endings.copy()
     try:
         yield
     except Exception:

@@ -73,7 +73,9 @@ class NamedValues:
             return
         position = 0
         while pair := _PAIR.search(text, position):
-            name, position, in_json = pair["name"], pair.end(), pair["quoted"] is not None
+            name = pair["name"]
+            position = pair.end()
+            in_json = pair["quoted"] is not None
             # In JSON, let `email` match `user.email`, because a fragment may not show the enclosing objects.
             if name in also or self.selects(name) or (in_json and self._matches_leaf(name)):
                 start, position = value_span(text, position, in_json=in_json)

@@ -42,9 +42,11 @@ class SearchedText:
         With `is_number`, leading zeros and trailing decimal zeros are included.
         """
         for form in (*self._forms, self._query) if " " in value and "+" in self._url.text else self._forms:
-            text, end = form.text, 0
+            text = form.text
+            end = 0
             while (start := text.find(value, end)) >= 0:
-                floor, end = end, start + len(value)
+                floor = end
+                end = start + len(value)
                 if is_number:
                     while start > floor and text[start - 1] == "0":
                         start -= 1
@@ -86,7 +88,8 @@ class TextForm:
 
         def decode(escape: re.Match[str]) -> str:
             nonlocal shift
-            plain, start = _unescaped(escape[0]), escape.start() - shift
+            plain = _unescaped(escape[0])
+            start = escape.start() - shift
             changes.append(((start, start + len(plain)), escape.span()))
             shift += len(escape[0]) - len(plain)
             return plain

@@ -92,7 +92,8 @@ class Documents:
         `epoch` is the record's leader epoch if it was produced after a restore or a promotion, and otherwise 0.
         Raise Invalid or ConversionFailed for a bad record.
         """
-        value, settings = record.value, self._settings
+        value = record.value
+        settings = self._settings
         if isinstance(value, msgspec.Raw):
             value = msgspec.json.decode(value)
         is_keyed = self._is_keyed(record)
@@ -105,17 +106,21 @@ class Documents:
             return self._action_line(action, record, epoch), action
         if not isinstance(value, dict):
             raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
-        value, schema = self._with_readable_times(record, value), record.value_schema
+        value = self._with_readable_times(record, value)
+        schema = record.value_schema
         if schema is not None and not (settings.ignores_schemas or record.topic in settings.schemaless_topics):
-            mapped, document = schema, _for_mapping(value, schema, settings.compact_maps)
+            mapped = schema
+            document = _for_mapping(value, schema, settings.compact_maps)
         else:
-            mapped, document = None, value
+            mapped = None
+            document = value
         if self._is_stream:
             document = {**document, "@timestamp": self._stream_time(record, value)}
         if self._dots is not None:
             document = _without_dots(document, self._dots)
         if self._generates_ids:
-            name, is_keyed = None, False
+            name = None
+            is_keyed = False
         else:
             name = _key_id(record.key) if is_keyed else self._offset_id(record, part, epoch)
         has_millis = _is_millis(value.get("timestamp"))

@@ -71,7 +71,8 @@ class Indices:
         settings = self.settings
         if not (action.schema or action.has_millis or settings.is_stream or settings.resources):
             return
-        name, mapping = quote(action.index, safe=""), self._mapping(action)
+        name = quote(action.index, safe="")
+        mapping = self._mapping(action)
         response = self._request("GET", f"/{name}/_mapping")
         if response.status == HTTPStatus.NOT_FOUND:
             if settings.resources:

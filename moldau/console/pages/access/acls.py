@@ -54,7 +54,8 @@ def show(context: PageContext) -> Response:
         )
     q = context.query.get("q", "").lower()
     rows = [acl_row(acl) | {"sentence": format_acl(acl)} for acl in bindings if q in format_acl(acl).lower()]
-    answer, wrong = None, ""
+    answer = None
+    wrong = ""
     if context.query.get("principal"):
         try:
             answer = check_access(context, bindings)
@@ -95,7 +96,8 @@ def create(context: PageContext) -> Response:
     if not principal:
         raise PageError("Enter a principal, such as alice or User:alice.")
     who = principal if ":" in principal else f"User:{principal}"
-    name, group = form.get("name", "").strip(), form.get("group", "").strip()
+    name = form.get("name", "").strip()
+    group = form.get("group", "").strip()
     pattern = PatternType.PREFIXED if form.get("prefixed") else PatternType.LITERAL
 
     def allow(kind: AclResourceType, on: str, *operations: AclOperation) -> list[AclBinding]:

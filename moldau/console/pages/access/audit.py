@@ -39,7 +39,9 @@ def show(context: PageContext) -> Response:
     topic = context.login.cached_with_brokers("audit topic", _topic).value
     if topic and (asked_topic := context.query.get("topic", "").strip()):
         return _show_accesses(context, topic, asked_topic)
-    q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
+    q = context.query.get("q", "")
+    kind = context.query.get("kind", "")
+    before = context.query.get("before", "")
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
         raise PageError(f"{before[:40]!r} is not an offset.")

@@ -59,7 +59,8 @@ def _entity(context: PageContext) -> dict[str, str | None]:
 @PAGE.post("/quotas")
 def change(context: PageContext) -> Response:
     """Set the quota that the form describes."""
-    key, text = context.form.get("key", ""), context.form.get("value", "").strip()
+    key = context.form.get("key", "")
+    text = context.form.get("value", "").strip()
     try:
         value = float(text)
     except ValueError:

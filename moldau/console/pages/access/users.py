@@ -32,7 +32,8 @@ def show(context: PageContext) -> Response:
 @PAGE.post("/users")
 def change(context: PageContext) -> Response:
     """Create a user or change a password. If the password is left empty, one is generated and shown once."""
-    name, password = context.form.get("name", "").strip(), context.form.get("password", "")
+    name = context.form.get("name", "").strip()
+    password = context.form.get("password", "")
     mechanism = MECHANISMS.get(context.form.get("mechanism", ""))
     if not name:
         raise PageError("A user needs a name.")

@@ -58,7 +58,8 @@ def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
 def show_streams(context: PageContext) -> Response:
     """Show the most recently written streams of an event topic."""
     topic, _ = event_topic(context)
-    display, prefix = _display(context, topic), context.query.get("prefix", "")
+    display = _display(context, topic)
+    prefix = context.query.get("prefix", "")
     recent = with_log(context.login, topic.name, lambda log: recent_streams(log, STREAMS_SHOWN, prefix=prefix))
     rows = [stream._replace(type=display.type_of(stream.type)) for stream in recent.streams]
     return topic_page(
@@ -73,10 +74,12 @@ def show_stream(context: PageContext) -> Response:
     The stream's name is a query parameter, because proxies may alter slashes and dots in a path.
     """
     topic, kind = event_topic(context)
-    display, stream = _display(context, topic), context.query.get("name", "")
+    display = _display(context, topic)
+    stream = context.query.get("name", "")
     if not stream:
         raise PageError("Type the name of a stream.")
-    upto, before = _optional(context, "upto"), _optional(context, "before")
+    upto = _optional(context, "upto")
+    before = _optional(context, "before")
     if kind is TopicKind.INDEXED:
         timeline = with_log(context.login, topic.name, lambda log: timelines.indexed_page(log, stream, upto))
     else:
@@ -99,7 +102,9 @@ def show_stream(context: PageContext) -> Response:
 def show_correlation(context: PageContext) -> Response:
     """Show the events with one correlation id. There is no index, so the records near the time `at` are searched."""
     topic, _ = event_topic(context)
-    display, wanted, at = _display(context, topic), context.query.get("id", ""), _optional(context, "at")
+    display = _display(context, topic)
+    wanted = context.query.get("id", "")
+    at = _optional(context, "at")
     if not wanted:
         raise PageError("A correlation id is needed.")
     offsets = {}

@@ -74,7 +74,8 @@ def show(context: PageContext) -> Response:
     else:
         for summary in context.showing(cached):
             row = {**summary._asdict(), "state": "running" if summary.members else "stopped"}
-            group, node = view.sample.groups.get(summary.group), view.graph.node(NodeKind.GROUP, summary.group)
+            group = view.sample.groups.get(summary.group)
+            node = view.graph.node(NodeKind.GROUP, summary.group)
             written = [key for key in topic.keys if view.sample.extents.ends.get(key)]
             is_whole = group is not None and all(key in group.committed for key in written)
             rows.append(row | _subscription_lag(summary.lag, node, is_whole=is_whole))
@@ -124,7 +125,8 @@ def show_parked(context: PageContext) -> Response:
 def request(context: PageContext) -> Response:
     """Ask the subscription to replay or discard one failed (parked) event, or all of them."""
     topic, _ = event_topic(context)
-    name, token = context.form.get("subscription", ""), context.form.get("event", "")
+    name = context.form.get("subscription", "")
+    token = context.form.get("event", "")
     action = _ACTIONS.get(context.form.get("action", ""))
     if action is None:
         raise PageError("action must be replay or discard")

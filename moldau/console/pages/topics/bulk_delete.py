@@ -14,7 +14,8 @@ from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.pages.topics.trim import event_warning
 
 PAGE = ConsolePage("/topics")
-RECORDS, TOPICS = "records", "topics"
+RECORDS = "records"
+TOPICS = "topics"
 
 
 def _selected_topics(context: PageContext) -> list[TopicDescription]:
@@ -34,7 +35,8 @@ def review(context: PageContext) -> Response:
     chosen = _selected_topics(context)
     counts = counted_records(context, "chosen-topics", listing, [topic.name for topic in chosen])
     rows = [(topic, counts.get(topic.name)) for topic in chosen]
-    total, is_complete = total_count(counts.values()), len(counts) == len(chosen)
+    total = total_count(counts.values())
+    is_complete = len(counts) == len(chosen)
     has_tiered = any(key in listing.tiered for topic in chosen for key in topic.keys)
     return context.page(
         "chosen_topics.html",
@@ -57,7 +59,9 @@ def delete(context: PageContext) -> Response:
 
     Event topics are skipped, and one failure does not stop the rest.
     """
-    chosen, what, refused = _selected_topics(context), _what(context), []
+    chosen = _selected_topics(context)
+    what = _what(context)
+    refused = []
     admin = context.login.admin()
     for topic in chosen:
         try:

@@ -67,8 +67,10 @@ class TopicListing(NamedTuple):
 def load_topics(brokers: BrokerPool) -> TopicListing:
     """Load all topics with their offsets and sizes, in a few requests."""
     topics = all_topics(brokers)
-    starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
-    may, mirrored = cluster_operations(brokers), set[str]()
+    starts = topic_offsets(brokers, topics.values(), EARLIEST)
+    ends = topic_offsets(brokers, topics.values(), LATEST)
+    may = cluster_operations(brokers)
+    mirrored = set[str]()
     if "DESCRIBE_CONFIGS" in may and visible_mirrors(brokers):
         mirrored = mirrored_among(brokers, [name for name, topic in topics.items() if "DESCRIBE_CONFIGS" in topic.may])
     try:
@@ -111,7 +113,8 @@ def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
 def show(context: PageContext) -> Response:
     """Show the list of topics, filtered and sorted by the query."""
     listing = context.showing(context.login.cached_with_brokers("topics", load_topics))
-    q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
+    q = context.query.get("q", "")
+    internal = context.query.get("internal") == "1"
     internal_topics = internal_names(context, listing)
     copies = new_replicas(context.login, (part for topic in listing.topics.values() for part in topic.partitions))
     rows = [
@@ -187,7 +190,8 @@ def _retention(text: str) -> str:
     """Convert a duration such as `7 d` to a `retention.ms` value, or raise PageError."""
     if text in ("", "-1"):
         return text
-    number, unit = text.rstrip("dhmins "), text.lstrip("0123456789 ")
+    number = text.rstrip("dhmins ")
+    unit = text.lstrip("0123456789 ")
     if not (number.isascii() and number.isdigit() and unit in _UNITS):
         raise PageError(f"Retention: {text[:40]!r} is not a duration such as 7 d, 12 h or 30 min; -1 is unlimited.")
     return str(int(number[:15]) * _UNITS[unit])

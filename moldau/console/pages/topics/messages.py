@@ -51,7 +51,8 @@ def show(context: PageContext) -> Response:
     """
     topic, _ = find(context)
     query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
-    view, problem = RecordView(), ""
+    view = RecordView()
+    problem = ""
     try:
         view = parse_view(context.lists)
         parse_search(topic.name, context.query)
@@ -108,14 +109,16 @@ def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Ite
 @PAGE.get("/topics/{topic}/export")
 def export(context: PageContext) -> Response:
     """Stream the records that a search finds as an NDJSON or CSV download."""
-    topic, form = context.params["topic"], context.query.get("format", "ndjson")
+    topic = context.params["topic"]
+    form = context.query.get("format", "ndjson")
     if form not in ("ndjson", "raw", "csv"):
         raise PageError("format must be ndjson, raw or csv")
     asked = parse_search(topic, context.query, EXPORT_MAX)
     if asked.start == record_search.LIVE:
         raise PageError("A live tail has no end: choose another start for an export.")
     asked = replace(asked, seconds_max=EXPORT_S)
-    batches, columns = _found(context, asked), parse_view(context.lists).columns
+    batches = _found(context, asked)
+    columns = parse_view(context.lists).columns
     lines = _csv(batches, columns) if form == "csv" else _ndjson(batches, raw=form == "raw")
     first = next(lines, "")  # start reading now, so that an early failure gives an error page instead of a file
     suffix = "csv" if form == "csv" else "ndjson"

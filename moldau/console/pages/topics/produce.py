@@ -205,7 +205,9 @@ def resend(context: PageContext) -> Response:
     with context.login.brokers() as brokers:
         describe_topic(brokers, topic)  # fail for a missing topic, because the producer would otherwise create it
     headers = [(name, content.raw) for name, content in record.headers]
-    connection, key, value = context.login.connection, record.key.raw, record.value.raw
+    connection = context.login.connection
+    key = record.key.raw
+    value = record.value.raw
     if topic != record.topic:
         headers += OriginMarker(connection).added_headers(record.topic, key, value, headers)
     sent = produce_form.send(connection, topic, key, value, headers)

@@ -97,7 +97,8 @@ def _headers(record: DisplayRecord) -> list[tuple[str, DisplayContent, str, str]
 @PAGE.get("/topics/{topic}/download")
 def download(context: PageContext) -> Response:
     """Send the bytes of a record's key or value as a file. If it is masked, send the masked text instead."""
-    topic, part = context.params["topic"], context.query.get("part", "value")
+    topic = context.params["topic"]
+    part = context.query.get("part", "value")
     if part not in ("key", "value"):
         raise PageError("part must be key or value")
     partition, offset = requested_place(context)

@@ -108,10 +108,12 @@ def show_partitions(context: PageContext) -> Response:
     copies = new_replicas(context.login, topic.partitions)
     rows = []
     for part in topic.partitions:
-        start, end = listing.starts.get((topic.name, part.id)), listing.ends.get((topic.name, part.id))
+        start = listing.starts.get((topic.name, part.id))
+        end = listing.ends.get((topic.name, part.id))
         records, is_exact = counts.get((topic.name, part.id), (None, True))
         offsets = {"start": start, "end": end, "records": records, "is_exact": is_exact}
-        size, adding = listing.tiered.get((topic.name, part.id)), copies.get((topic.name, part.id), ())
+        size = listing.tiered.get((topic.name, part.id))
+        adding = copies.get((topic.name, part.id), ())
         sizes = {
             "local_start": size and size.local_starts.get(part.leader),
             "local_bytes": size and size.local_bytes,

@@ -30,7 +30,8 @@ def trim(context: PageContext) -> Response:
     topic, _ = find(context)
     chosen = _chosen(context, topic)
     with context.login.brokers() as brokers:
-        starts, ends = topic_offsets(brokers, [topic], EARLIEST), topic_offsets(brokers, [topic], LATEST)
+        starts = topic_offsets(brokers, [topic], EARLIEST)
+        ends = topic_offsets(brokers, [topic], LATEST)
     require_offsets(chosen, starts, ends)
     before = int_field(context.form, "before", 1 << 62, 1 << 62)
     wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends[key]) > starts[key]}

@@ -44,7 +44,9 @@ def copy(shard: GroupShard, source: SourceOffsets, waiter: Pending[Any], now: Cl
     position than at the source, the reply is OUTDATED. In other cases where a local offset is kept, the reply is
     IN_USE.
     """
-    group_id, reply, must_move = source.group_id, ErrorCode.NONE, False
+    group_id = source.group_id
+    reply = ErrorCode.NONE
+    must_move = False
     if source.offsets and group_id in shard.shares.by_id:
         return read_result(waiter, WRONG_GROUP_TYPE)
     changes: dict[OffsetKey, bytes | None] = dict.fromkeys(copied_keys(shard, group_id, source.topics))

@@ -55,7 +55,8 @@ class OffsetExpiry:
             if budget <= 0:
                 return STEP_PAUSE_MS
             group_id = self.left.pop()
-            group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
+            group = self.groups.get(group_id)
+            consumers = self.consumers.by_id.get(group_id)
             if group is not None:
                 budget -= 1 + self._expire_classic(group, wall_ms, out)
             elif consumers is not None:
@@ -95,7 +96,8 @@ class OffsetExpiry:
         `topics` holds the subscribed topics. `since_ms` is the start of the retention period. If it is -1, the period
         starts at each offset's commit.
         """
-        looked_at, kept = 0, False
+        looked_at = 0
+        kept = False
         for topic, partition, offset in self.offsets.of_group(group_id):
             looked_at += 1
             key = OffsetKey(group_id, topic, partition)

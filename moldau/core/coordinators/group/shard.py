@@ -237,7 +237,8 @@ class GroupShard:
     def delete_group(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Delete an empty group and its offsets, and reply with an ErrorCode."""
         # Even an error reply waits for the commit, because it may result from a deletion that is not committed yet.
-        group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
+        group = self.groups.get(group_id)
+        consumers = self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             return read_result(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
         if consumers.subscriptions if consumers is not None else group and group.state is not ClassicGroupState.EMPTY:

@@ -45,7 +45,8 @@ TYPE_NAMES: Final = ("Gap", "Accept", "Release", "Reject", "Renew")
 
 _ONLY_ACCEPT: Final = [ACCEPT]
 
-_last, _unit = attrgetter("last"), attrgetter("unit")
+_last = attrgetter("last")
+_unit = attrgetter("unit")
 
 
 class Acknowledgement(Protocol):
@@ -161,12 +162,15 @@ class InFlightRecords:
         """Return the last offset that must be read from the log to acquire `max_records` records."""
         if not self.counts[AVAILABLE]:
             return self.end_offset + max(0, min(max_records, self._room())) - 1
-        left, last = self._budget(max_records), self.end_offset - 1
+        left = self._budget(max_records)
+        last = self.end_offset - 1
         unit = None
         for run in self._available():
             if left <= 0 and run.unit is not unit:
                 break
-            left, last, unit = left - (run.last - run.first + 1), run.last, run.unit
+            left = left - (run.last - run.first + 1)
+            last = run.last
+            unit = run.unit
         if left > 0 and self._room() > 0:
             last = self.end_offset + left - 1
         # Limit the size of the read, because with retry backoffs the available records can be very far apart.
@@ -181,7 +185,8 @@ class InFlightRecords:
         """
         if not self.counts[AVAILABLE] and (new := self._acquire_new(demand, batches, now_ms)):
             return [new]
-        left, has_room = self._budget(demand.max_records), self._room() > 0
+        left = self._budget(demand.max_records)
+        has_room = self._room() > 0
         # Archive the offsets before the first batch, because compaction has removed their records.
         self._archive_below(batches[0].first, (AVAILABLE,))
         chosen, left = self._choose_available(batches[-1].last, left, demand.is_strict)
@@ -258,7 +263,8 @@ class InFlightRecords:
                 size = min(most, min(run.last, last_read) - run.first + 1)
                 if size > 0:
                     chosen.append((run.first, run.first + size - 1))
-                    most, left = most - size, left - size
+                    most = most - size
+                    left = left - size
             if is_suspect or left <= 0:
                 return chosen, 0
         return chosen, left
@@ -425,7 +431,8 @@ class InFlightRecords:
     # Transitions
 
     def _lock(self, run: _Run, member_id: str, now_ms: int) -> None:
-        run.member_id, run.deadline_ms = member_id, now_ms + self.settings.share_record_lock_duration_ms
+        run.member_id = member_id
+        run.deadline_ms = now_ms + self.settings.share_record_lock_duration_ms
         self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
 
     def _release(self, run: _Run, now_ms: int) -> None:
@@ -472,7 +479,8 @@ class InFlightRecords:
         delayed record would then soon block the partition. So if a backoff is configured, only unfinished records
         count. The number of tracked offset ranges is limited too, which bounds the size of the stored state.
         """
-        limit, span = self.settings.share_partition_max_record_locks, self.end_offset - self.start_offset
+        limit = self.settings.share_partition_max_record_locks
+        span = self.end_offset - self.start_offset
         if self.settings.share_retry_backoff_ms and len(self._runs) < limit:
             return limit - span + self.counts[ACKNOWLEDGED] + self.counts[ARCHIVED]
         return limit - span
@@ -485,7 +493,8 @@ class InFlightRecords:
                 joined[-1].last = run.last
             else:
                 joined.append(run)
-        self._runs, self._can_join = joined, False
+        self._runs = joined
+        self._can_join = False
 
     def _budget(self, max_records: int) -> int:
         """Return how many records one fetch may acquire.
@@ -522,7 +531,8 @@ class InFlightRecords:
         rest = _Run(
             offset, run.last, run.state, run.deliveries, run.unit, run.member_id, run.deadline_ms, run.is_rejected
         )
-        run.last, run.unit.is_split = offset - 1, True
+        run.last = offset - 1
+        run.unit.is_split = True
         runs.insert(index + 1, rest)
         return index + 1
 
@@ -547,7 +557,8 @@ class InFlightRecords:
 
 def by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
     """Yield (first offset, last offset, type) for each range with the same acknowledgement type."""
-    first, types = batch.first_offset, batch.acknowledge_types
+    first = batch.first_offset
+    types = batch.acknowledge_types
     if len(types) == 1:
         yield first, batch.last_offset, types[0]
         return

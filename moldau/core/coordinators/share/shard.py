@@ -40,7 +40,8 @@ log = logging.getLogger("moldau.groups")
 
 Outcome: TypeAlias = CoordinatorRecord | Refusal | None
 
-SNAPSHOT_TYPE, UPDATE_TYPE = 0, 1
+SNAPSHOT_TYPE = 0
+UPDATE_TYPE = 1
 _FENCED_LEADER = Refusal(
     ErrorCode.FENCED_LEADER_EPOCH, "The leader epoch in the request is older than the epoch on the broker."
 )
@@ -134,10 +135,12 @@ class ShareShard:
         # Reject a higher epoch too, because it can only come from a deleted group with the same id.
         if request.state_epoch not in (UNSET, state.state_epoch):
             return _FENCED_STATE
-        start_offset, count = request.start_offset, request.delivery_complete_count
+        start_offset = request.start_offset
+        count = request.delivery_complete_count
         # Never lower the start offset. Otherwise, a delayed write would cause accepted records to be delivered again.
         if UNSET < start_offset < state.start_offset:
-            start_offset, count = state.start_offset, state.complete_count
+            start_offset = state.start_offset
+            count = state.complete_count
         batches = [StateBatch(*offsets) for offsets in ranges_of(request.state_batches)]
         update = ShareUpdateValue(
             state.snapshot_epoch, state.leader_epoch, start_offset, count, batches, *LogEpoch.of(request)

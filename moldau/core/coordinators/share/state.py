@@ -25,7 +25,8 @@ COMPLETE: Final = frozenset((ACKNOWLEDGED, ARCHIVED))
 
 UNSET: Final = -1  # stands for a missing start offset, count or epoch
 
-_first_offset, _last_offset = attrgetter("first_offset"), attrgetter("last_offset")
+_first_offset = attrgetter("first_offset")
+_last_offset = attrgetter("last_offset")
 
 
 class SharePartitionKey(NamedTuple):

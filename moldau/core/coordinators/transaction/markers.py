@@ -134,14 +134,16 @@ class TxnMarkerSender:
                 _wake(late, ended=False)
             if not end.unwritten:
                 self._finish(end)
-            failed, end.failed = end.failed, []
+            failed = end.failed
+            end.failed = []
             self._try(end, failed)
             self._write_postponed(end)  # a stalled partition must not hold back the others
 
     def _write_postponed(self, end: _PendingMarkers) -> None:
         """Write a transaction's postponed markers, unless its coordinator has moved."""
         if end.postponed and self._ends.get(end.prepared.transactional_id) is end:
-            postponed, end.postponed = end.postponed, []
+            postponed = end.postponed
+            end.postponed = []
             self._try(end, sorted(postponed))
 
     def _try(self, end: _PendingMarkers, partitions: list[TopicPartition]) -> None:

@@ -125,7 +125,8 @@ def track_transactions(
 
     Compaction ignores the keys of such batches. Raise CorruptData if a marker is damaged.
     """
-    attributes, last = header[ATTRIBUTES], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+    attributes = header[ATTRIBUTES]
+    last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if attributes & CONTROL:
         transactions.marker(header[PRODUCER_ID], last, marker_type(decompressed_records(batch, header, max_bytes)))
         return True
@@ -175,7 +176,8 @@ def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int
 
     Raise CorruptData if the batch is damaged.
     """
-    content, count = decompressed_records(batch, header, max_bytes), header[RECORD_COUNT]
+    content = decompressed_records(batch, header, max_bytes)
+    count = header[RECORD_COUNT]
     pieces: list[bytes] = []
     kept = count
     for records in () if header[ATTRIBUTES] & CONTROL else scan_records(content, count):
@@ -237,7 +239,8 @@ def _in_map(records: RecordSpans, base_offset: int, latest: int) -> list[int]:
 
 def _keep(content: bytes, records: RecordSpans, gone: list[int], pieces: list[bytes]) -> None:
     """Append to `pieces` all records except those whose indexes are in the ascending list `gone`."""
-    begin, ends = records.begin, records.ends
+    begin = records.begin
+    ends = records.ends
     for number in gone:
         start = ends[number - 1] if number else begin
         if start > begin:
@@ -275,7 +278,9 @@ def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
 
 def _with_base(content: bytes, header: BatchHeader, base: int) -> tuple[bytes, int]:
     """Return the records with their timestamp deltas relative to `base`, and the largest timestamp."""
-    append_time, old_base, newest = header[ATTRIBUTES] & APPEND_TIME, header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
+    append_time = header[ATTRIBUTES] & APPEND_TIME
+    old_base = header[BASE_TIMESTAMP]
+    newest = header[MAX_TIMESTAMP]
     rebased = bytearray()
     latest = NO_TIMESTAMP
     for start, begin, stop, delta in _timestamps(content):
@@ -301,6 +306,9 @@ def _build_batch(
 ) -> bytes:
     """Return a batch of the `packed` records with the offsets, producer and leader epoch of `header`."""
     fields = list(header)
-    fields[LENGTH], fields[ATTRIBUTES] = HEADER_SIZE - LENGTH_FROM + len(packed), attributes
-    fields[BASE_TIMESTAMP], fields[MAX_TIMESTAMP], fields[RECORD_COUNT] = base_timestamp, max_timestamp, count
+    fields[LENGTH] = HEADER_SIZE - LENGTH_FROM + len(packed)
+    fields[ATTRIBUTES] = attributes
+    fields[BASE_TIMESTAMP] = base_timestamp
+    fields[MAX_TIMESTAMP] = max_timestamp
+    fields[RECORD_COUNT] = count
     return with_checksum(HEADER.pack(*fields), packed)

@@ -52,7 +52,8 @@ class CleanedSegment:
         """Buffer and index one batch. Return the number of bytes written if the buffer was flushed, otherwise 0."""
         position = self.size
         if max_timestamp > self.max_timestamp:
-            self.max_timestamp, self.max_timestamp_offset = max_timestamp, last_offset
+            self.max_timestamp = max_timestamp
+            self.max_timestamp_offset = last_offset
         if position - self._indexed > self._interval:
             self._index += OffsetIndex.layout.pack(last_offset - self._base_offset, position)
             self._add_time()
@@ -95,7 +96,9 @@ class CleanedSegment:
 
     def _write(self) -> int:
         """Write the buffered batches to the file and return their size in bytes."""
-        content, self._pieces, self._pending = b"".join(self._pieces), [], 0
+        content = b"".join(self._pieces)
+        self._pieces = []
+        self._pending = 0
         position = self.size - len(content)
         write_all(self._files, self._handle, content, position)
         self._unsynced += len(content)

@@ -344,7 +344,8 @@ class LogCleaner:
         if running.problem is not None:
             self._failed(running, RoundFailed(running.problem, corrupt=False))
             return
-        log, job = running.log, running.job
+        log = running.log
+        job = running.job
         took_ms = self._clock.monotonic_ms() - running.begun_ms
         self._backoffs.pop(log, None)
         if done.end_offset <= job.first_dirty:
@@ -372,7 +373,8 @@ class LogCleaner:
             )
         stats = self.stats
         stats.rounds += 1
-        stats.last_ms, stats.last_map_used = took_ms, done.map_used
+        stats.last_ms = took_ms
+        stats.last_map_used = done.map_used
         stats.last_recopy = done.bytes_after / done.bytes_before if done.bytes_before else 0.0
         self._round = None
         self._due_ms = 0  # look for the next log at once
@@ -480,13 +482,15 @@ def _has_marker_in_active_segment(log: PartitionLog, upto: int) -> bool:
 
 def _lost_runs(running: _ActiveRound, failure: RoundFailed) -> bool:
     """Return whether the cleaner failed because a file in the index of event streams was replaced meanwhile."""
-    index, path = running.log.stream_index, failure.damaged_run
+    index = running.log.stream_index
+    path = failure.damaged_run
     return bool(path) and (index is None or path not in index.committed_runs(running.job.upto))
 
 
 def _source(segment: LogSegment) -> SourceSegment:
     """Describe a segment for the cleaner process by its base offset and the sizes of its files."""
-    offsets, times = segment.offsets, segment.times
+    offsets = segment.offsets
+    times = segment.times
     return SourceSegment(
         segment.base_offset, segment.size, len(offsets) * offsets.layout.size, len(times) * times.layout.size
     )
@@ -507,9 +511,12 @@ def _stable_range(candidate: LogToClean) -> DirtyRange:
 
     A busy log always has unfinished segments. They are left for the next round, so that they do not delay this round.
     """
-    log, dirt, checkpoints = candidate.log, candidate.dirt, candidate.directory.checkpoints
+    log = candidate.log
+    dirt = candidate.dirt
+    checkpoints = candidate.directory.checkpoints
     point = checkpoints.recovery_points.get((log.topic, log.partition), 0) if checkpoints.idle else 0
-    upto, cleanable_bytes = dirt.first_dirty, 0
+    upto = dirt.first_dirty
+    cleanable_bytes = 0
     for segment, following in pairwise(log.segments):
         if following.base_offset > min(dirt.upto, point) or _has_unflushed_data(log, segment):
             break

@@ -36,9 +36,12 @@ class OffsetMap:
 
         Return False if the map filled up. The remaining keys are then not stored.
         """
-        table, slots, end = self._table, self.slots, 3 * self.slots
+        table = self._table
+        slots = self.slots
+        end = 3 * self.slots
         room = self.capacity - self.count
-        salt, no_hash = _SALT, _NO_HASH
+        salt = _SALT
+        no_hash = _NO_HASH
         least = start - base_offset
         added = 0
         for key, delta in zip(keys, deltas, strict=True):
@@ -67,8 +70,12 @@ class OffsetMap:
 
         Records after the offset `latest` are never obsolete.
         """
-        table, slots, end = self._table, self.slots, 3 * self.slots
-        salt, no_hash, latest = _SALT, _NO_HASH, self.latest
+        table = self._table
+        slots = self.slots
+        end = 3 * self.slots
+        salt = _SALT
+        no_hash = _NO_HASH
+        latest = self.latest
         gone: list[int] = []
         for number, (key, delta) in enumerate(zip(keys, deltas, strict=True)):
             offset = base_offset + delta

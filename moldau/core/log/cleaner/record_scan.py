@@ -57,7 +57,9 @@ def _scan_chunk(data: bytes, begin: int, count: int) -> RecordSpans:
     deltas: list[int] = []
     ends: list[int] = []
     tombstones: list[int] = []
-    add_key, add_delta, add_end = keys.append, deltas.append, ends.append
+    add_key = keys.append
+    add_delta = deltas.append
+    add_end = ends.append
     end = begin
     try:
         for number in range(count):

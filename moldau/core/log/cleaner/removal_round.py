@@ -66,7 +66,8 @@ class RemovalRound(CleanerRound):
 
         Raise DamagedIndex if a file is damaged, or a merge has just deleted it.
         """
-        index, memory = VersionIndex(salt=bytes.fromhex(self._job.topic_id)), IndexMemory(INDEX_MEMORY_BYTES)
+        index = VersionIndex(salt=bytes.fromhex(self._job.topic_id))
+        memory = IndexMemory(INDEX_MEMORY_BYTES)
         for path in reversed(self._job.index_runs):
             try:
                 file = OpenFile(self._files, self._files.open_read(path))

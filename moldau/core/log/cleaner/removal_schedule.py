@@ -42,7 +42,8 @@ class RemovalSchedule:
 
         Deleting an event stream only appends a deletion marker. The cleaner removes the stream's records later.
         """
-        index, remote = log.stream_index, log.remote
+        index = log.stream_index
+        remote = log.remote
         if remote is not None:
             remote.cleaned_offset = first_dirty
         marker = -1 if index is None else min(index.last_marker, log.end_offset - 1)

@@ -115,7 +115,8 @@ class CleanerRound:
         With a wrong index entry, compaction would remove committed records or keep aborted records.
         """
         start = min([self._job.first_dirty, *(entry.first_offset for entry in self._aborted)])
-        markers, entries = AbortScan(start), AbortCheck(self._aborted)
+        markers = AbortScan(start)
+        entries = AbortCheck(self._aborted)
         for segment in self._job.segments:
             if self._ends[segment.base_offset] <= start:
                 continue
@@ -127,7 +128,8 @@ class CleanerRound:
 
     def _index(self) -> tuple[int, OffsetMap]:
         """Build the offset map. Return the end of the cleanable range and the map."""
-        job, upto = self._job, self._job.upto
+        job = self._job
+        upto = self._job.upto
         offset_map = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
         first_open = self._fill(offset_map, upto)
         if first_open is None:
@@ -218,12 +220,16 @@ class CleanerRound:
     def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, BatchHeader]]:
         """Yield each batch of the segment with its header. Raise DamagedSegment at an invalid batch."""
         path = self._path(segment, LOG_SUFFIX)
-        least, end = segment.base_offset, self._ends[segment.base_offset]
+        least = segment.base_offset
+        end = self._ends[segment.base_offset]
         with reading(self._files, path) as handle:
-            position, chunk, begin = 0, b"", 0
+            position = 0
+            chunk = b""
+            begin = 0
             while position < segment.size:
                 if len(chunk) - begin < HEADER_SIZE:
-                    chunk, begin = self._chunk(handle, position, segment.size, self._io_bytes), 0
+                    chunk = self._chunk(handle, position, segment.size, self._io_bytes)
+                    begin = 0
                     if len(chunk) < HEADER_SIZE:
                         raise DamagedSegment(f"{path} ends within a batch")
                 header: BatchHeader = HEADER.unpack_from(chunk, begin)
@@ -234,7 +240,8 @@ class CleanerRound:
                     raise DamagedSegment(f"{path}: offset {header[BASE_OFFSET]} at byte {position} is out of order")
                 least = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
                 if len(chunk) - begin < size:
-                    chunk, begin = self._chunk(handle, position, segment.size, max(size, self._io_bytes)), 0
+                    chunk = self._chunk(handle, position, segment.size, max(size, self._io_bytes))
+                    begin = 0
                     if len(chunk) < size:
                         raise DamagedSegment(f"{path} ends within a batch")
                 yield chunk[begin : begin + size], header

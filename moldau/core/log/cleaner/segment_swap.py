@@ -75,7 +75,8 @@ class SegmentSwap:
 
     def _problem(self) -> str | None:
         """Return the reason why the segments cannot be replaced now, or None if they can."""
-        log, old = self._log, self._old
+        log = self._log
+        old = self._old
         if self._deleter.holds:
             return "a backup is using the files; they will be compacted later"
         if log.offline or log.deleted:

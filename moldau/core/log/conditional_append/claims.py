@@ -142,7 +142,9 @@ def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, 
     count, position = read_zigzag(data, position)
     if count < 0:
         raise CorruptData("a record declares an impossible number of headers")
-    version, id, problem = 0, b"", ""
+    version = 0
+    id = b""
+    problem = ""
     checks: list[tuple[bytes, int]] = []
     for _ in range(count):
         size = data[position]

@@ -93,7 +93,8 @@ class IndexMemory:
         self._retries[retry] = None
 
     def run_retries(self) -> None:
-        retries, self._retries = self._retries, {}
+        retries = self._retries
+        self._retries = {}
         for retry in retries:
             retry()
 

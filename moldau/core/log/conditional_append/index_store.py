@@ -213,7 +213,8 @@ class VersionIndexStore:
 
         Raise NotCached or KafkaError if remote data is not available. Another call then continues the replay.
         """
-        log, index = self._log, self._index
+        log = self._log
+        index = self._index
         if self.offset == UNREAD:
             self._open_runs(self._remote.run_names(upto))
         left = SLICE_BYTES
@@ -287,7 +288,8 @@ class VersionIndexStore:
 
         Call `then` afterwards, which can repeat the lookup on the event loop.
         """
-        memory, files = IndexMemory(THREAD_MEMORY_BYTES), [run.file for run in self.runs]
+        memory = IndexMemory(THREAD_MEMORY_BYTES)
+        files = [run.file for run in self.runs]
         stored = VersionIndex(salt=self._log.index_id)
         stored.start_offset = self._log.earliest_offset
         stored.older = [run.for_thread(memory) for run in reversed(self.runs)]
@@ -325,7 +327,8 @@ class VersionIndexStore:
         """
         if not self._store_below(offset) or self._outdated or self._has_moved:
             return []
-        log, scope = self._log, self.runs[-1].scope
+        log = self._log
+        scope = self.runs[-1].scope
         is_committed = scope.end <= min(log.committed_offset, log.replica.min_truncation_offset)
         is_complete = all(first >= offset for first in scope.transactions.values())
         return [run.path for run in self.runs] if is_committed and is_complete else []
@@ -353,7 +356,8 @@ class VersionIndexStore:
 
     def maintain(self) -> None:
         """Update the memory count and start a flush if one is due. This is cheap; call it after each append."""
-        index, memory = self._index, self.memory
+        index = self._index
+        memory = self.memory
         count = index.table.count if self._frozen is None else index.table.count + self._frozen[0].count
         memory.entries += count - self._counted
         self._counted = count
@@ -398,7 +402,8 @@ class VersionIndexStore:
 
     def _freeze(self) -> None:
         """Move the entries that can no longer change into a read-only memtable, and start flushing it to a file."""
-        log, index = self._log, self._index
+        log = self._log
+        index = self._index
         end = index.settled_offset
         truncated = log.truncation is not None or log.replica.min_truncation_offset < end
         if end <= self._end or truncated or self._retry_ms is not None:
@@ -410,7 +415,9 @@ class VersionIndexStore:
             return
         table, _, transactions = index.freeze()
         self._frozen = (table, RunScope(log.index_id, self._end, end, log.earliest_offset, anchor, transactions))
-        self._end, self._flushed_bytes, self._frozen_at = end, log.writes.size, log.earliest_offset
+        self._end = end
+        self._flushed_bytes = log.writes.size
+        self._frozen_at = log.earliest_offset
         self._start_tasks()
 
     def _start_tasks(self) -> None:
@@ -428,7 +435,8 @@ class VersionIndexStore:
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():
             return runs[:]
-        first, newer = len(runs), 0
+        first = len(runs)
+        newer = 0
         for number, run in reversed(list(enumerate(runs))):
             if run in self._merging:
                 break
@@ -451,7 +459,8 @@ class VersionIndexStore:
         A rewrite is needed if the log has moved, or if the cleaner needs a file that is outdated. It is also needed if
         the keys must be recounted, or if more than half of the indexed offsets were deleted from the log.
         """
-        log, floor = self._log, self.runs[0].scope.floor
+        log = self._log
+        floor = self.runs[0].scope.floor
         if self._has_moved or (self._outdated and self.last_marker >= 0):
             return True
         if self._at_key_limit and self._recounted_at < log.earliest_offset and self._deleted_are_stored:
@@ -585,7 +594,9 @@ class VersionIndexStore:
         for run in self.runs:
             run.drop_pages()
             run.file.release()
-        self.runs, self._frozen, self._index.older = [], None, []
+        self.runs = []
+        self._frozen = None
+        self._index.older = []
 
 
 def _next_work(task: Task, result: object, failure: BaseException | None) -> Work | None:

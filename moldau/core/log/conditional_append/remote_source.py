@@ -109,7 +109,8 @@ class RemoteSource:
         committed offset, which is passed as `upto`. Raise NotCached if the follower must catch up before any copy is
         usable. The follower then tries again later.
         """
-        log, listed = self._log, self._remote.loaded_manifest().stream_indexes
+        log = self._log
+        listed = self._remote.loaded_manifest().stream_indexes
         copies = [
             copy
             for copy in listed
@@ -126,7 +127,8 @@ class RemoteSource:
 
     def _download(self, copy: IndexCopy) -> None:
         """Start downloading a copy of the index into the log's directory, and call `on_ready` afterwards."""
-        remote, directory = self._remote, self._log.directory
+        remote = self._remote
+        directory = self._log.directory
         names = [stream_run_file(run.base_offset, run.end_offset) for run in copy.runs]
         suffix = f".{next(_download_numbers)}{TEMPORARY_SUFFIX}"  # unique, as an earlier download may still run
         targets = [f"{directory}/{name}{suffix}" for name in names]
@@ -196,7 +198,8 @@ class RemoteSource:
         They are ended when the replay reaches the offset of the restore. Such a transaction counts as aborted if the
         remote segment lists it as aborted, and otherwise as committed. Consumers see the same outcome.
         """
-        offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
+        offset = header[BASE_OFFSET]
+        producer_id = header[PRODUCER_ID]
         if header[ATTRIBUTES] & CONTROL:
             self._commits.pop(producer_id, None)
         elif header[ATTRIBUTES] & TRANSACTIONAL:
@@ -222,7 +225,8 @@ def _whole_batches(content: bytes, offset: int) -> list[bytes]:
 
     The first batch must contain `offset`.
     """
-    batches, position = [], 0
+    batches = []
+    position = 0
     while len(content) - position >= HEADER_SIZE:
         header = HEADER.unpack_from(content, position)
         batch = content[position : position + header[LENGTH] + LENGTH_FROM]
@@ -232,7 +236,8 @@ def _whole_batches(content: bytes, offset: int) -> list[bytes]:
         if not header[BASE_OFFSET] <= offset < following:
             break
         batches.append(batch)
-        position, offset = position + len(batch), following
+        position = position + len(batch)
+        offset = following
     if not batches:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"the downloaded chunk has no valid batch at offset {offset}")
     return batches

@@ -51,7 +51,10 @@ NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 
 # Entries are looked up by a hash. One of these bytes is put in front of the hashed data, so that different kinds of
 # entries get different hashes.
-_KEY, _ID, _RESTART, _ABORTED = b"k", b"i", b"r", b"a"
+_KEY = b"k"
+_ID = b"i"
+_RESTART = b"r"
+_ABORTED = b"a"
 _MARKERS = b"deletion markers"  # used in place of a hash in the entries that locate deletion markers
 _RECEIPT_PREFIX = RECEIPT_PREFIX.encode()
 
@@ -292,7 +295,8 @@ class VersionIndex:
         seen: dict[bytes, int] = {}
         ready = self._checked
         checked = self._checked = {}
-        has_checks, new_keys = False, 0
+        has_checks = False
+        new_keys = 0
         for number, (key, version, _, checks) in enumerate(claims):
             last = seen.get(key)
             if last is None:
@@ -373,7 +377,8 @@ class VersionIndex:
         keys: list[tuple[bytes, bytes, int]] = []
         for key, ids in spans.items():
             name = known[key][0] if key in known else _hash(self._key_prefix + key)
-            oldest, newest = 0, [-1, 0]
+            oldest = 0
+            newest = [-1, 0]
             for id, span in ids.items():
                 offset, last, first = span
                 oldest = oldest or first
@@ -399,13 +404,15 @@ class VersionIndex:
         `producer_id` is given for a transactional batch, and `sparse` if the cleaner has removed records from the
         batch.
         """
-        checked, self._checked = self._checked, {}
+        checked = self._checked
+        self._checked = {}
         keys: Sequence[tuple[bytes, bytes, int]]
         new_keys = 0
         end_offset = base_offset + len(claims) if sparse is None else sparse.end_offset
         # The fast path for most appends: a single record whose key was just checked.
         if len(claims) == 1 and (lookup := checked.get(claims[0].key)) and claims[0].version != DELETED_VERSION:
-            (key, version, id, _), name = claims[0], lookup[0]
+            key, version, id, _ = claims[0]
+            name = lookup[0]
             entries = [_pack(name, base_offset, version, 1)]
             if id:
                 entries.append(_pack(_hash(_ID + name + id), base_offset, version, -1))
@@ -499,7 +506,8 @@ class VersionIndex:
 
     def roll_back(self, end_offset: int) -> None:
         """Undo the index changes of the batches from `end_offset` on, after a failed write."""
-        steps, table = self._steps, self.table
+        steps = self._steps
+        table = self.table
         self._checked = {}
         while steps and steps[-1][0] >= end_offset:
             offset, _, entries, new_keys, transaction = steps.pop()
@@ -526,7 +534,8 @@ class VersionIndex:
         Entries that may still be rolled back move to a new memtable. The old memtable stays readable as the first item
         of `older`.
         """
-        frozen, table = self.table, Memtable()
+        frozen = self.table
+        table = Memtable()
         transactions = list(self._open.values())
         moved: list[bytes] = []
         for _, _, entries, new_keys, transaction in self._steps:
@@ -543,7 +552,8 @@ class VersionIndex:
         frozen.remove(moved)
         frozen.keys -= table.keys
         table.add(moved)
-        self.table, self.final = table, 0
+        self.table = table
+        self.final = 0
         self.older.insert(0, frozen)
         end = self.settled_offset
         still_open = {

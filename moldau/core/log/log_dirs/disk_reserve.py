@@ -62,7 +62,8 @@ class DiskReserve:
         """Delete the reserve file because the disk is full, and return whether space was freed. This is thread-safe."""
         if self._size == 0:
             return False
-        self.released, self.kept = True, False
+        self.released = True
+        self.kept = False
         try:
             self._files.unlink(self._path)
         except OSError:
@@ -90,7 +91,8 @@ class DiskReserve:
         Call this on the event loop.
         """
         if self._files.exists(self._path):
-            self.released, self.kept = False, True
+            self.released = False
+            self.kept = True
 
     def missing(self) -> int:
         """Return how many more bytes must be free before records are accepted again."""

@@ -89,7 +89,8 @@ class LogStartChange(NamedTuple):
     def of(cls, log: PartitionLog, gone: Sequence[LogSegment]) -> LogStartChange:
         """Collect the file changes for a log that has advanced its start offset and dropped the segments `gone`."""
         paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
-        first, start = log.segments[0], None
+        first = log.segments[0]
+        start = None
         if log.has_remote_start:
             start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
         elif not gone:  # tiered storage may have been turned off, so delete its file of start offsets

@@ -66,7 +66,8 @@ DelayedDeletion = tuple[int, list[str]]  # how long files are kept, and their pa
 # The disk reserve is space that is set aside, and freed when the disk fills up. These are the intervals between
 # attempts to create it. RESERVE_MS applies after the disk was full. FIRST_RESERVE_MS applies if the reserve has never
 # existed.
-RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
+RESERVE_MS = 1000
+FIRST_RESERVE_MS = 60_000
 
 # Background syncs use fdatasync for up to this many dirty files.
 BACKGROUND_FDATASYNC_MAX = 64
@@ -181,7 +182,8 @@ class LogDirectory:
     def mark_offline(self, problem: str) -> None:
         """Mark a directory that cannot be opened as offline, without calling `on_offline`."""
         self._make_rounds(lambda: -1)  # an offline directory never syncs, so a dummy file handle is enough
-        self.offline, self.problem = True, problem
+        self.offline = True
+        self.problem = problem
         logger.critical("the data directory %s is offline: %s", self.path, problem)
 
     def _open(self) -> None:
@@ -537,8 +539,10 @@ class LogDirectory:
 
     def _persist_start_offsets(self) -> None:
         """Persist all start offsets that changed in this iteration of the event loop."""
-        moved, self._moved = self._moved, []
-        waits, self._start_waits = self._start_waits, []
+        moved = self._moved
+        self._moved = []
+        waits = self._start_waits
+        self._start_waits = []
         if self.offline:
             for then in waits:
                 then(False)
@@ -674,7 +678,8 @@ class LogDirectory:
         """Take the directory offline: stop all writes and syncs, and fail everything that waits."""
         if self.offline:
             return
-        self.offline, self.problem = True, problem
+        self.offline = True
+        self.problem = problem
         logger.critical("the data directory %s is offline: %s", self.path, problem)
         self.writer.go_offline()
         self.checkpoints.stopped = True
@@ -685,7 +690,8 @@ class LogDirectory:
         for log in self._all_logs():
             if log.listener is not None:
                 log.listener.on_failed(ErrorCode.KAFKA_STORAGE_ERROR)
-        closing, self._closing = self._closing, None
+        closing = self._closing
+        self._closing = None
         if closing is not None:
             closing.complete(False)
         self.on_offline(problem)
@@ -745,7 +751,8 @@ class LogDirectory:
 
     def _closed(self, _: object, failure: BaseException | None) -> None:
         """Complete the pending shutdown with the outcome of its last checkpoint."""
-        closing, self._closing = self._closing, None
+        closing = self._closing
+        self._closing = None
         if failure is not None:
             logger.error("%s could not be shut down cleanly: %s", self.path, failure)
         if closing is not None:

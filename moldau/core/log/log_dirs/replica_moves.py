@@ -251,7 +251,8 @@ class ReplicaMove:
 
         `saved` tells whether the target directory has persisted the log's offsets.
         """
-        log, files = self.log, self.target.files
+        log = self.log
+        files = self.target.files
         if log.deleted or log.offline or not saved or self.target.case_conflict(*self.key):
             self._swap_done([], None, failure=StorageError("one of the directories cannot be used"))
             return
@@ -289,7 +290,8 @@ class ReplicaMove:
     ) -> None:
         """End the swap of directories: continue the log in the new directory, or in the old one after a failure."""
         release_all(held)
-        log, source = self.log, self.source
+        log = self.log
+        source = self.source
         self.target.arriving.discard(log)
         log.checkpoint.unblock()
         self.swapping = self._busy = False
@@ -340,7 +342,10 @@ class ReplicaMove:
 
     def _switch_directory(self) -> None:
         """Hand the copied log over from the source directory to the target directory, and resume its writes."""
-        log, source, target, key = self.log, self.source, self.target, self.key
+        log = self.log
+        source = self.source
+        target = self.target
+        key = self.key
         pointed = source.checkpoints.recovery_points.get(key, 0) > 0
         del source.logs[key]
         for tracker in (source.checkpoints, source.writer.durable_rounds, source.writer.background_rounds):

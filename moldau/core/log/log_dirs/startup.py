@@ -114,7 +114,8 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
         path = f"{root}/{name}"
         if not files.is_directory(path):
             continue
-        key, moving = file_names.parse_partition_directory(name), file_names.parse_moving_directory(name)
+        key = file_names.parse_partition_directory(name)
+        moving = file_names.parse_moving_directory(name)
         if key is not None:
             listing.keys.append(key)
         elif moving is not None:

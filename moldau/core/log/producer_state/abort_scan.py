@@ -60,15 +60,18 @@ class AbortScan:
 
         `content` reads the bytes after the header. Raise CorruptData if a marker is malformed.
         """
-        offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
+        offset = header[BASE_OFFSET]
+        producer_id = header[PRODUCER_ID]
         if offset + header[LAST_OFFSET_DELTA] < self._since:
             return None
         if not header[ATTRIBUTES] & CONTROL:
             if header[RECORD_COUNT] > 0 and producer_id not in self._open:  # skip batches emptied by compaction
                 self._open[producer_id] = OpenTransaction(offset, position)
             return None
-        ended, kind = self._open.pop(producer_id, None), marker_type(content())
-        since, self._since = self._since, offset + 1
+        ended = self._open.pop(producer_id, None)
+        kind = marker_type(content())
+        since = self._since
+        self._since = offset + 1
         if kind not in (ABORT, COMMIT):
             return None
         return ScannedMarker(producer_id, offset, kind == ABORT, None if ended is None else ended.offset, since)

@@ -25,5 +25,6 @@ class TransactionWatch:
         time.
         """
         if first_offset != self._first_offset:
-            self._first_offset, self._since_ms = first_offset, now_ms
+            self._first_offset = first_offset
+            self._since_ms = now_ms
         return first_offset is not None and now_ms - self._since_ms > timeout_max_ms + PADDING_MS

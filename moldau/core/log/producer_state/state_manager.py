@@ -287,7 +287,8 @@ class ProducerStateManager:
 
     def take_undo(self) -> list[ProducerUndo]:
         """Return and clear the undo entries. Call this when their batches are about to be written."""
-        undo, self.undo = self.undo, []
+        undo = self.undo
+        self.undo = []
         return undo
 
     def allow_gaps(self, allowed: bool) -> None:
@@ -302,7 +303,8 @@ class ProducerStateManager:
         for producer_id, old, transaction in reversed(undo):
             state = states.get(producer_id)
             if state is not None and state is not old and state[1][-1][0] >= 0:  # skip entries without a new sequence
-                (first, last, _, _), later = state[1][-1], taken_back.get(producer_id)
+                first, last, _, _ = state[1][-1]
+                later = taken_back.get(producer_id)
                 following = later[2] if later is not None and later[0] == state[0] else (last + 1) & SEQUENCE_MASK
                 taken_back[producer_id] = state[0], first, following
             if old is None:
@@ -343,7 +345,8 @@ class ProducerStateManager:
         """
         if self._looked_ms is not None and now_ms - self._looked_ms < after_ms:
             return 0
-        states, before = self._states, self._newest
+        states = self._states
+        before = self._newest
         newest = {producer_id: state[1][-1][2] for producer_id, state in states.items()}
         newest |= {id: ~known.timestamp for id, known in self.transactions.items() if id not in states}
         gone = [id for id, sign in newest.items() if before.get(id) == sign and not self.in_transaction(id)]
@@ -387,12 +390,14 @@ class ProducerStateManager:
 
     def encode_snapshot(self, undo: list[ProducerUndo] | None = None) -> bytes:
         """Encode the producer state as a snapshot. The batches in `undo` are left out."""
-        states, transactions = self._states, self.transactions
+        states = self._states
+        transactions = self.transactions
         if undo:
             earlier = ProducerStateManager()
             earlier._states, earlier.transactions = dict(states), dict(transactions)
             earlier.roll_back(undo)
-            states, transactions = earlier._states, earlier.transactions
+            states = earlier._states
+            transactions = earlier.transactions
         entries = [
             _ENTRY.pack(
                 producer_id, epoch, last, offset + delta, delta, timestamp, known.coordinator_epoch, known.first_offset

@@ -115,7 +115,8 @@ class TransactionIndex:
 
         May raise OSError.
         """
-        self.entries, self.flushed = _NONE, 0
+        self.entries = _NONE
+        self.flushed = 0
         if not self._files.exists(self.path):
             return
         try:

@@ -110,7 +110,8 @@ def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: 
         kind, coordinator_epoch = _read_marker(bytes(content))
     except CorruptData as error:
         logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
-        kind, coordinator_epoch = None, -1
+        kind = None
+        coordinator_epoch = -1
     first = producers.replay_txn_end(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
     if kind == ABORT:
         _index_abort(producers, segment, producer_id, first, offset)

@@ -47,7 +47,8 @@ def decode_lines(content: bytes) -> list[list[str]]:
     """Return the lines of a checkpoint file, split into words. Raise CorruptData if the file is malformed."""
     try:
         rows = content.decode().splitlines()
-        version, count = int(rows[0]), int(rows[1])
+        version = int(rows[0])
+        count = int(rows[1])
     except (UnicodeDecodeError, ValueError, IndexError) as error:
         raise CorruptData("a checkpoint file does not begin with a version and a number of lines") from error
     if version != 0:

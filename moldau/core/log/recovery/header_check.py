@@ -31,11 +31,14 @@ class HeaderCheck:
 
     def begin(self, expected_offset: int) -> None:
         """Start checking a segment. Its first scanned batch should begin at or before `expected_offset`."""
-        self._expected, self._gap_start, self._epoch = expected_offset, None, -1
+        self._expected = expected_offset
+        self._gap_start = None
+        self._epoch = -1
 
     def add(self, header: BatchHeader) -> None:
         """Note whether the next batch leaves an offset gap or lowers the leader epoch."""
-        base_offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
+        base_offset = header[BASE_OFFSET]
+        epoch = header[LEADER_EPOCH]
         self._gap_start = self._expected if base_offset > self._expected else None
         self._expected = base_offset + header[LAST_OFFSET_DELTA] + 1
         if epoch < self._epoch and self._epoch_drop is None:

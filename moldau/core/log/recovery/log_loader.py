@@ -148,7 +148,8 @@ class LogLoader:
 
         The log's producers expire if it was last written before `silent_before_ms`.
         """
-        log, segments = self._log, self._segments
+        log = self._log
+        segments = self._segments
         first = next((n for n, s in enumerate(segments[1:], 1) if s.base_offset > self._point), len(segments)) - 1
         for segment in segments[: first if self._clean else max(first - 1, 0)]:
             self._load_sealed(segment)
@@ -188,7 +189,8 @@ class LogLoader:
         if self._listed:
             self._lost_segments += lost_segments(self._listed, {kept.base_offset: kept.size for kept in log.segments})
         for segment, following in pairwise(log.segments):
-            base, limit = segment.base_offset, following.base_offset
+            base = segment.base_offset
+            limit = following.base_offset
             end = segment.end_offset() if segment.size else base
             if end is None or end >= limit:
                 continue  # there is no gap, or there is an invalid batch that a later read will report
@@ -297,7 +299,8 @@ class LogLoader:
             newest = segment.times.last
             if self._clean and (scan.problem is not None or (newest is not None and newest[1] >= end)):
                 # The data contradicts the clean-shutdown marker, so verify the whole segment.
-                self._clean, self._point = False, segment.base_offset
+                self._clean = False
+                self._point = segment.base_offset
                 return self._scan(segments, first)
             following = segments[number + 1].base_offset if number < len(segments) - 1 else LONG_MAX
             if scan.problem is not None and not self._trim_preallocation(segment, scan, following):
@@ -315,7 +318,8 @@ class LogLoader:
         """
         handle = segment.opened().handle if segment.size else -1
         segment.max_timestamp, segment.max_timestamp_offset = segment.times.last or (NO_TIMESTAMP, segment.base_offset)
-        base, below = segment.base_offset, self._trusted_below if check else LONG_MAX
+        base = segment.base_offset
+        below = self._trusted_below if check else LONG_MAX
         end = segment.size if below > base else start  # skip the header-only scan if every batch needs a CRC check
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)
         self._headers.begin(segment.offsets.last[0] if start and segment.offsets.last else base)
@@ -338,7 +342,8 @@ class LogLoader:
         `indexed` is the position of the last batch that was indexed before.
         """
         interval = self._log.config.index_interval_bytes
-        epoch, newest = -1, segment.max_timestamp
+        epoch = -1
+        newest = segment.max_timestamp
         scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # the range that the indexes allow
         check_header = self._headers.add
         for position, size, header in scan:
@@ -361,7 +366,8 @@ class LogLoader:
 
         Return the file position of the last entry, from which the indexes must be rebuilt.
         """
-        offsets, times = segment.offsets, segment.times
+        offsets = segment.offsets
+        times = segment.times
         if not offsets.load() or not times.load():
             offsets.clear()
             times.clear()
@@ -421,7 +427,8 @@ class LogLoader:
 
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         """Apply a scanned batch to the producer state and the leader epochs."""
-        offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
+        offset = header[BASE_OFFSET]
+        epoch = header[LEADER_EPOCH]
         if offset >= self._replayed_to:
             self._log.producers.enter_epoch(epoch)
         # Replay batches below the log start offset too. They may have newer sequence numbers than the producer
@@ -505,7 +512,8 @@ class LogLoader:
             self._remove_segments(segments, 0, "it is below the log start offset")
             # Sync the deletion. If a crash brought the old segments back, recovery would drop the new segment.
             self._files.sync_directory(log.directory)
-            segments, end = [fresh], start
+            segments = [fresh]
+            end = start
             log.producers.clear()
         for offset in self._found[SNAPSHOT_SUFFIX]:
             if offset > end:
@@ -535,7 +543,8 @@ class LogLoader:
                 place = log.position_of(synced)
             except CorruptData as error:
                 segment = log.segment_of(synced)
-                synced, place = segment.base_offset, (segment, 0)
+                synced = segment.base_offset
+                place = (segment, 0)
                 logger.warning("treating the log as synced only up to offset %d: %s", synced, error)
             log.mark_synced(synced, place)
         log.mark_unsynced()

@@ -348,7 +348,8 @@ class Checkpointer:
 
     def fail_waiters(self) -> None:
         """Fail the callbacks of `when_saved`."""
-        waits, self._waits = self._waits, []
+        waits = self._waits
+        self._waits = []
         for then in waits:
             then(False)
 
@@ -397,7 +398,8 @@ class Checkpointer:
 
     def _capture_some(self) -> None:
         """Capture the next few logs of this checkpoint, and write their indexes and snapshots on a thread."""
-        part, self._todo = self._todo[:_SLICE], self._todo[_SLICE:]
+        part = self._todo[:_SLICE]
+        self._todo = self._todo[_SLICE:]
         captures: list[LogCheckpoint] = []
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
@@ -413,7 +415,8 @@ class Checkpointer:
         If the log has `page-cache` durability and only a few new batches, no files are written. Scanning these batches
         after a crash is cheaper.
         """
-        batches, active = log.writes.batches, log.segments[-1]
+        batches = log.writes.batches
+        active = log.segments[-1]
         generation, filed = self._filed.get(log, (-1, 0))
         fresh = generation == log.fencing.generation and batches - filed < _LAG_BATCHES
         if fresh and not log.durable and not log.checkpoint.snapshots and list(log.checkpoint.unindexed) == [active]:

@@ -48,7 +48,8 @@ def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int
 
     Return each partition's segment sizes by base offset.
     """
-    path, points = f"{root}/{SEGMENTS_FILE}", f"{root}/{RECOVERY_POINTS_FILE}"
+    path = f"{root}/{SEGMENTS_FILE}"
+    points = f"{root}/{RECOVERY_POINTS_FILE}"
     if not files.exists(path):
         return {}
     content = files.read_file(path)

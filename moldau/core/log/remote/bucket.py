@@ -221,7 +221,8 @@ class Bucket:
 
         Raise NotOwner if the topic was restored after this deletion.
         """
-        home, size = f"{TOPICS}/{topic_folder}", 0
+        home = f"{TOPICS}/{topic_folder}"
+        size = 0
         paths = [f"{home}/{partition}" for partition in self.store.folders(home)]
         for path in paths:
             with suppress(DamagedObject):  # a damaged topic must be deletable too

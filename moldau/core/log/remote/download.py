@@ -28,7 +28,8 @@ class ChunkFile(NamedTuple):
 
 def checksum_of(content: Buffer) -> int:
     """Return the CRC-32C of any buffer. google_crc32c itself accepts only bytes."""
-    view, checksum = memoryview(content), 0
+    view = memoryview(content)
+    checksum = 0
     for start in range(0, len(view), PIECE_BYTES):
         checksum = google_crc32c.extend(checksum, bytes(view[start : start + PIECE_BYTES]))
     return checksum

@@ -76,7 +76,8 @@ class DownloadCache(Generic[V]):
 
         The download starts only if the cache has room. Raise KafkaError if the download has just failed.
         """
-        now_ms, entry = self._clock.monotonic_ms(), self._entries.get(key)
+        now_ms = self._clock.monotonic_ms()
+        entry = self._entries.get(key)
         if entry is not None and entry.value is not None:
             entry.protected_until_ms = now_ms + PROTECTED_MS
             self._entries.move_to_end(key)
@@ -129,7 +130,8 @@ class DownloadCache(Generic[V]):
 
         A value that is larger than the whole cache is accepted as its only entry.
         """
-        now_ms, excess = self._clock.monotonic_ms(), self.bytes_used + min(size, self._bytes_max) - self._bytes_max
+        now_ms = self._clock.monotonic_ms()
+        excess = self.bytes_used + min(size, self._bytes_max) - self._bytes_max
         victims = []
         for key, entry in self._entries.items():
             if excess <= 0:

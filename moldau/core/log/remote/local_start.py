@@ -50,7 +50,8 @@ class LocalStart:
         if prepared < offset and not self._is_running and not log.checkpoint.captured:
             self._is_running = True
             log.checkpoint.block()
-            files, start = log.fencing.files, encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
+            files = log.fencing.files
+            start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
             queued = dict(log.checkpoint.snapshots).get(offset)
             work = partial(_store, files, source_of(log, "", (offset, offset), 0), queued, start)
             self._in_background(work, partial(self._stored, offset, files, retry))
@@ -63,7 +64,8 @@ class LocalStart:
 
         On success, note the offset and call the function `retry`. On failure, log the error.
         """
-        log, self._is_running = self._log, False
+        log = self._log
+        self._is_running = False
         log.checkpoint.unblock()
         if files.gone:
             return

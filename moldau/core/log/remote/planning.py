@@ -35,7 +35,8 @@ def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
 
     Return True if the epoch is unknown.
     """
-    local, remote = log.leader_epochs.epoch_at(end - 1), manifest.epoch_at(end - 1)
+    local = log.leader_epochs.epoch_at(end - 1)
+    remote = manifest.epoch_at(end - 1)
     return local == remote or min(local, remote) < 0
 
 
@@ -66,7 +67,8 @@ def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
     """Return the log start offset that `retention.ms` and `retention.bytes` require. Only uploaded segments expire."""
     # Also respect the manifest's start offset: an earlier leader may have deleted remote records that this replica
     # still considers present.
-    config, offset = log.config, max(log.earliest_offset, min(manifest.start_offset, log.committed_offset))
+    config = log.config
+    offset = max(log.earliest_offset, min(manifest.start_offset, log.committed_offset))
     if "delete" not in config.cleanup_policy:
         return offset
     segments = manifest.segments[manifest.position_of(offset) :]
@@ -94,7 +96,8 @@ def source_of(log: PartitionLog, name: str, offsets: tuple[int, int], chunk_byte
     first = log.segments[0].base_offset
     snapshots = sorted(offset for offset in log.checkpoint.snapshot_offsets if first <= offset <= offsets[1])
     files = [LocalFile(segment.base_offset, segment.size) for segment in log.segments]
-    topic_id, epochs = uuid_text(log.topic_id), tuple(log.leader_epochs.entries)
+    topic_id = uuid_text(log.topic_id)
+    epochs = tuple(log.leader_epochs.entries)
     return SegmentSource(name, topic_id, log.directory, *offsets, files, snapshots[::-1], chunk_bytes, epochs)
 
 
@@ -122,9 +125,11 @@ def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
     offset, all segments are removed. The removed segments stay in the bucket, and their names are added to
     `Manifest.kept`.
     """
-    end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
+    end = log.start_offset
+    is_shared = epochs_agree(log, manifest, log.start_offset)
     count = manifest.position_of(end) if is_shared else 0
-    segments, others = manifest.segments[:count], manifest.segments[count:]
+    segments = manifest.segments[:count]
+    others = manifest.segments[count:]
     if is_shared and others and max(others[0].base_offset, log.earliest_offset) < end:
         segments += (replace(others[0], end_offset=end, anchor=0, producers_of="", marker_end=0),)
     return replace(

@@ -81,7 +81,8 @@ class RemoteLog:
         self._failed = range(0)  # the offsets that `read_problem` refers to
 
     def set_manifest(self, manifest: Manifest) -> None:
-        self.manifest, self.manifest_failure = manifest, None
+        self.manifest = manifest
+        self.manifest_failure = None
         self.size = sum(segment.size for segment in manifest.segments)
 
     def loaded_manifest(self) -> Manifest:
@@ -105,7 +106,8 @@ class RemoteLog:
 
         Also call this every second. Readers may be waiting for cache space, and no event says when it is free.
         """
-        waiters, self.waiters = self.waiters, {}
+        waiters = self.waiters
+        self.waiters = {}
         for waiter in waiters:
             waiter()
 
@@ -125,7 +127,8 @@ class RemoteLog:
         failed.
         """
         for place in self._places(offset):
-            chunk, upto = self._cached(place), self._end_of(place)
+            chunk = self._cached(place)
+            upto = self._end_of(place)
             offset = max(offset, chunk.start_offset)
             try:
                 piece = chunk.read(offset, max_bytes, upto=upto, at_least_one=True)
@@ -164,7 +167,8 @@ class RemoteLog:
                     continue
                 if offset not in span:
                     place = self._place_of(offset)
-                    chunk, span = self._cached(place), range(place.chunk.base_offset, self._end_of(place))
+                    chunk = self._cached(place)
+                    span = range(place.chunk.base_offset, self._end_of(place))
                     used.add(place.key)
                 readers.append(chunk)
         except NotCached:
@@ -193,14 +197,16 @@ class RemoteLog:
 
     def _prefetch(self, offsets: Sequence[int]) -> None:
         """Download the chunk of the first offset, and read ahead for the others."""
-        span, left = range(0), self._cache.read_ahead_chunks
+        span = range(0)
+        left = self._cache.read_ahead_chunks
         with suppress(NotCached, KafkaError):  # ignore errors: the reader gets them when it reaches that chunk
             for offset in offsets:
                 if offset not in span and offset < self._log.start_offset:
                     place = self._place_of(offset)
                     if not self._prefetch_chunk(place) or not left:
                         return
-                    span, left = range(place.chunk.base_offset, self._end_of(place)), left - 1
+                    span = range(place.chunk.base_offset, self._end_of(place))
+                    left = left - 1
 
     def _read_ahead(self, place: _Place, chunk: CachedChunk, *, is_finished: bool) -> None:
         """Start downloading the next chunks of a remote log, if a reader seems to be reading sequentially.
@@ -326,7 +332,8 @@ class RemoteLog:
                 problem = f"offsets {offsets.start} to {offsets.stop - 1} cannot be read: {failure}"
                 if not self.read_problem:
                     logger.error("%s: %s", self._log.directory, problem)
-                self.read_problem, self._failed = problem, offsets
+                self.read_problem = problem
+                self._failed = offsets
                 # Reload the manifest: the segment may have expired, or its encryption key changed.
                 self.on_manifest_wanted()
             elif failure is None and offsets == self._failed:

@@ -21,7 +21,8 @@ def continue_remote(log: PartitionLog, manifest: Manifest, earliest_offset: int,
     The log's first local segment file is created last. A crash therefore leaves either the complete setup or a log at
     offset 0.
     """
-    files, offset = log.files, log.start_offset
+    files = log.files
+    offset = log.start_offset
     epochs = LeaderEpochCache([entry for entry in manifest.epochs if entry[1] < offset])
     epochs.advance_start(earliest_offset)
     files.make_directory(log.directory)

@@ -65,7 +65,9 @@ def _upload_run(bucket: Bucket, files: Files, path: str, name: str, run: Run, pi
     """Verify one file of the stream index, upload it in pieces, and return its entry for the manifest."""
     for section in range(run.sections):
         run.split_section(section, run.read_section(section))  # verify the checksums, so that no damage is uploaded
-    key, size, checksums = bucket.new_key(), files.size(run.file.handle), []
+    key = bucket.new_key()
+    size = files.size(run.file.handle)
+    checksums = []
     for number, position in enumerate(range(0, size, piece_bytes)):
         content = files.pread(run.file.handle, piece_bytes, position)
         bucket.put(f"{path}/{name}", run_piece(number), content, key)

@@ -76,7 +76,8 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
 
     Raise RemoteError if the upload fails, and DamagedSegment or OSError if the local files cannot be read.
     """
-    folder, key = f"{path}/{source.name}", bucket.new_key()
+    folder = f"{path}/{source.name}"
+    key = bucket.new_key()
     producers, replayed_to = _load_snapshot(files, source)
     replay = _replayer(files, producers, replayed_to)
     aborts = _Aborts(files)
@@ -199,7 +200,9 @@ class _ChunkWriter:
         content = b"".join(self._batches)
         base_offset = self._chunks[-1].end_offset if self._chunks else self._source.base_offset
         self._chunks.append(Chunk(base_offset, end_offset, len(content), self._max_timestamp, crc32c(content)))
-        self._batches, self._size, self._max_timestamp = [], 0, NO_TIMESTAMP
+        self._batches = []
+        self._size = 0
+        self._max_timestamp = NO_TIMESTAMP
         self._put(self._chunks[-1].name, content)
 
 

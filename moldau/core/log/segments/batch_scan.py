@@ -70,15 +70,23 @@ class BatchScan:
 
     def __iter__(self) -> Iterator[tuple[int, int, BatchHeader]]:
         """Yield the position, size and header of each batch. Stop and set `problem` at an invalid batch."""
-        unpack, crc32c, check = HEADER.unpack_from, google_crc32c.value, self._check
-        below, lowest, beyond = self._below, self.offsets.start, self.offsets.stop
-        chunk, chunk_start = b"", self.position
-        position, end = self.position, self._end
+        unpack = HEADER.unpack_from
+        crc32c = google_crc32c.value
+        check = self._check
+        below = self._below
+        lowest = self.offsets.start
+        beyond = self.offsets.stop
+        chunk = b""
+        chunk_start = self.position
+        position = self.position
+        end = self._end
         while position < end:
             begin = position - chunk_start
             available = len(chunk) - begin
             if available < HEADER_SIZE:
-                chunk, chunk_start, begin = self._read(position, self.chunk), position, 0
+                chunk = self._read(position, self.chunk)
+                chunk_start = position
+                begin = 0
                 available = len(chunk)
                 if available < HEADER_SIZE:
                     self.problem = "the file ends within a batch's header"
@@ -99,7 +107,9 @@ class BatchScan:
                     self.problem = f"offset {base_offset} follows offset {self.next_offset - 1}"
                     return
                 if available < size:
-                    chunk, chunk_start, begin = self._read(position, max(size, self.chunk)), position, 0
+                    chunk = self._read(position, max(size, self.chunk))
+                    chunk_start = position
+                    begin = 0
                 if crc32c(chunk[begin + CRC_FROM : begin + size]) != crc:
                     self.problem = "the batch does not match its checksum"
                     return

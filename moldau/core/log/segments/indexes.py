@@ -60,7 +60,8 @@ class SparseIndex(ABC):
 
     def unflushed(self, below: int) -> bytes:
         """Encode the unwritten entries below the offset `below`, for appending to the file."""
-        pack, field = self.layout.pack, self._offset_field
+        pack = self.layout.pack
+        field = self._offset_field
         return b"".join([pack(*self._relative(entry)) for entry in self._tail if entry[field] < below])
 
     def mark_flushed(self, size: int) -> None:
@@ -83,7 +84,8 @@ class SparseIndex(ABC):
     def load(self) -> bool:
         """Load the index file. Return False if it is missing or malformed and must be rebuilt."""
         self._tail.clear()
-        self.flushed, self.last = 0, None
+        self.flushed = 0
+        self.last = None
         if not self._files.exists(self.path):
             return False
         with reading(self._files, self.path) as handle:
@@ -97,7 +99,8 @@ class SparseIndex(ABC):
             self.flushed = count
             if count:
                 self.last = self._read_at(handle, count - 1)
-                first, field = self._read_at(handle, 0), self._offset_field
+                first = self._read_at(handle, 0)
+                field = self._offset_field
                 return self._base <= first[field] <= self.last[field] and first <= self.last
         return True
 
@@ -126,7 +129,8 @@ class SparseIndex(ABC):
     def clear(self) -> None:
         """Forget every entry, and empty the file if there is one."""
         self._tail.clear()
-        self.flushed, self.last = 0, None
+        self.flushed = 0
+        self.last = None
         self.trim_file()
 
     def trim_file(self) -> None:
@@ -198,13 +202,15 @@ class SparseIndex(ABC):
         low, high = 0, self.flushed  # the result is in [low, high]
         if not high:
             return 0, None
-        size, before = self.layout.size, None
+        size = self.layout.size
+        before = None
         with reading(self._files, self.path) as handle:
             while high - low > _READ_WHOLE // size:
                 middle = (low + high) // 2
                 entry = self._read_at(handle, middle)
                 if entry[field] < keep:
-                    low, before = middle + 1, entry
+                    low = middle + 1
+                    before = entry
                 else:
                     high = middle
             content = self._files.pread(handle, (high - low) * size, low * size)

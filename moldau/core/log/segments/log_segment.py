@@ -193,7 +193,8 @@ class LogSegment:
 
     def close(self) -> None:
         """Release the handle; outstanding slices keep it open."""
-        file, self.file = self.file, None
+        file = self.file
+        self.file = None
         if file is not None:
             file.release()
 

@@ -122,7 +122,8 @@ class UnverifiedRange(NamedTuple):
         scan = BatchScan(files, handle, self.start, proof.below, check=True, next_offset=self.next_offset)
         scan.chunk = CHUNK
         problem: str | None = None
-        good, next_offset = self.start, self.next_offset
+        good = self.start
+        next_offset = self.next_offset
         # A batch that follows an offset gap may have a corrupt offset. After such a batch, `suspect` holds the previous
         # values of `good` and `next_offset`, so that the batch can still be rejected.
         suspect: tuple[int, int] | None = None
@@ -136,7 +137,8 @@ class UnverifiedRange(NamedTuple):
             if header[ATTRIBUTES] & TRANSACTIONAL and proof.outcomes is None:
                 proof.outcomes = SegmentVerification(proof.below, proof.on_broken)
             suspect = (good, next_offset) if header[BASE_OFFSET] > next_offset else None
-            good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
+            good = position + size
+            next_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
             if good >= self.end:
                 problem = self._successor(files, handle, good, next_offset)
                 good = position if problem is not None else good

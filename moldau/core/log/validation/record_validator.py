@@ -79,7 +79,8 @@ def record_rules_for(config: LogConfig) -> RecordRules | None:
         return VERSIONS_ONLY if versioned else None
     if config.log_append_time:
         return RecordRules(codec, level, keyed, append_time=True, versioned=versioned)
-    before_ms, after_ms = config.message_timestamp_before_max_ms, config.message_timestamp_after_max_ms
+    before_ms = config.message_timestamp_before_max_ms
+    after_ms = config.message_timestamp_after_max_ms
     return RecordRules(codec, level, keyed, before_ms, after_ms, versioned=versioned)
 
 
@@ -109,7 +110,9 @@ def validate_records(
     """
     whole = bytes(batch)
     header = HEADER.unpack_from(whole)
-    attributes, base_timestamp, max_timestamp = header[ATTRIBUTES], header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
+    attributes = header[ATTRIBUTES]
+    base_timestamp = header[BASE_TIMESTAMP]
+    max_timestamp = header[MAX_TIMESTAMP]
     data: bytes | Refusal = _decompress(attributes & CODEC_MASK, whole[HEADER_SIZE:], max_bytes)
     if isinstance(data, Refusal):
         return data
@@ -161,7 +164,8 @@ def _stored(
 
     `whole` is the original batch, and `data` holds its decompressed records.
     """
-    attributes, max_timestamp = header[ATTRIBUTES], header[MAX_TIMESTAMP]
+    attributes = header[ATTRIBUTES]
+    max_timestamp = header[MAX_TIMESTAMP]
     codec = None if rules.codec is None else by_name(rules.codec)
     if codec is None or codec.number == attributes & CODEC_MASK:
         return whole if newest == max_timestamp else _rebuild_batch(header, attributes, newest, whole[HEADER_SIZE:])
@@ -203,7 +207,8 @@ class _RecordChecker:
         """Check the records and return whether their offsets are consecutive."""
         if count * _LEAST_RECORD > len(data):
             raise CorruptData("a batch declares an impossible number of records")
-        position, in_order = 0, True
+        position = 0
+        in_order = True
         # Varints of one byte are looked up in a table, because calls would take most of this loop's time.
         for number in range(count):
             length = _SHORT_VARINTS[data[position]]
@@ -288,7 +293,8 @@ def _check_headers(data: bytes, position: int, stop: int) -> None:
 def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
     """Build Kafka's error for the invalid records in `wrong`. `late` means that a timestamp is invalid."""
     if late:
-        code, text = ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp"
+        code = ErrorCode.INVALID_TIMESTAMP
+        text = "One or more records have been rejected due to invalid timestamp"
     else:
         code = ErrorCode.INVALID_RECORD
         shown = ", ".join(

@@ -121,7 +121,8 @@ def _unframed(sizes: bytes, read: Callable[[int], bytes]) -> tuple[Any, bytes]:
     """Read the JSON head and the batch of a frame that begins with `sizes`. Raise CorruptData if malformed."""
     try:
         head_size, batch_size = SIZES.unpack(sizes)
-        text, batch = read(head_size), read(batch_size)
+        text = read(head_size)
+        batch = read(batch_size)
         if len(text) + len(batch) < head_size + batch_size:
             raise CorruptData("a frame ends early")
         return json.loads(text), batch

@@ -185,7 +185,8 @@ class LogWriter:
         if self.offline:
             self._dirty.clear()
             return
-        dirty, self._dirty = self._dirty, []
+        dirty = self._dirty
+        self._dirty = []
         room = self._config.inline_write_bytes
         durable = self.durable_rounds
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
@@ -314,7 +315,8 @@ class LogWriter:
     def release_held(self) -> None:
         """Write the logs that were waiting for a sync or a checkpoint."""
         if self._held:
-            held, self._held = self._held, []
+            held = self._held
+            self._held = []
             for log in held:
                 log.writes.release()
                 log.writer.mark_dirty(log)

@@ -137,7 +137,8 @@ class SyncRounds:
         alone = self.inline_policy is not None and self.inline_policy.allows_inline
         if self._new_bytes < self._linger_bytes and not alone and self._should_linger():
             return
-        wanted, later = self._wanted, self._in_other_round()
+        wanted = self._wanted
+        later = self._in_other_round()
         if later:
             wanted = {log: None for log in wanted if log not in later}
             if not wanted:
@@ -148,7 +149,8 @@ class SyncRounds:
             logger.warning("%s: the sync is postponed because a file cannot be opened: %s", self._root, error)
             return
         self._wanted = later
-        self._running_bytes, self._new_bytes = self._new_bytes, 0
+        self._running_bytes = self._new_bytes
+        self._new_bytes = 0
         self.running = [
             (log, log.written_offset, log.written_at, log.fencing.generation, log.leader_epochs.version)
             for log in wanted
@@ -216,7 +218,8 @@ class SyncRounds:
 
     def _release_files(self) -> None:
         """Release the files that were kept open for a sync to disk."""
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         for file in held:
             file.release()
 
@@ -256,8 +259,10 @@ class SyncRounds:
         If the sync has failed, no further sync is started.
         """
         self._release_files()
-        covered, self.running = self.running or [], None
-        answered, self._running_bytes = self._running_bytes, 0
+        covered = self.running or []
+        self.running = None
+        answered = self._running_bytes
+        self._running_bytes = 0
         self.unsynced_bytes -= answered
         took_ms = self._clock.monotonic_ms() - self._started_ms
         if self.on_timed is not None:

@@ -215,7 +215,8 @@ def _in_sync_before_outage(
     old_topic = old_image.topics_by_id.get(topic.id)
     if old_topic is None or index >= len(old_topic.partitions):
         return []
-    old, now = old_topic.partitions[index], topic.partitions[index]
+    old = old_topic.partitions[index]
+    now = topic.partitions[index]
     members = [old_image.brokers[id] for id in old.isr if id in old_image.brokers]
     if (last.id, last.epoch) not in [(broker.id, broker.epoch) for broker in members]:
         return []

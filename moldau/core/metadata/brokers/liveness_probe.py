@@ -54,7 +54,8 @@ class LivenessProbe:
 
     def ask(self, broker: BrokerImage, timeout_ms: int, hangs: Callable[[BrokerEpoch], None]) -> None:
         """Probe a broker whose heartbeat is late; call `hangs` if it does not respond in time."""
-        address, epoch = self._address(broker), BrokerEpoch(broker.id, broker.epoch)
+        address = self._address(broker)
+        epoch = BrokerEpoch(broker.id, broker.epoch)
         if address is None:
             return
 

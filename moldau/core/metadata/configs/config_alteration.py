@@ -161,7 +161,8 @@ def _alter(
     dead_letters: DeadLetterPolicy,
 ) -> list[MetadataRecord] | Refusal:
     """Validate the config changes of one resource, and return their records or an error."""
-    kind, name = alteration.resource_type, alteration.name
+    kind = alteration.resource_type
+    name = alteration.name
     before = image.config(kind, name)
     lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
     after = apply_alteration(before, alteration, lists)

@@ -190,7 +190,8 @@ def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, i
         if key not in settings:  # the broker's default applies
             continue
         kind, setting = key.replace(".num.", ".").split(".", 1)
-        min_key, max_key = f"group.{kind}.min.{setting}", f"group.{kind}.max.{setting}"
+        min_key = f"group.{kind}.min.{setting}"
+        max_key = f"group.{kind}.max.{setting}"
         value = getattr(config, rows[key].field)
         if value < limits.get(min_key, lowest):
             return Refusal(ErrorCode.INVALID_CONFIG, f"{key} must be greater than or equal to {min_key}")

@@ -92,7 +92,8 @@ class ClusterControlManager:
         """Reset the broker sessions and election timers when this controller becomes active."""
         now_ms = self._clock.monotonic_ms()
         self._sessions.start_all(self._writer.latest, now_ms)
-        self._image_at_takeover, self._heard = self._writer.latest, set()
+        self._image_at_takeover = self._writer.latest
+        self._heard = set()
         self.log_comparisons = LogComparisons(self._config.recovery_wait_ms)
         self.loads.clear()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
@@ -178,7 +179,8 @@ class ClusterControlManager:
     def heartbeat(self, request: BrokerHeartbeatRequest) -> Pending[BrokerHeartbeatResponse]:
         """Renew a broker's session and move it to its next state."""
         answer: Pending[BrokerHeartbeatResponse] = Pending()
-        writer, broker = self._writer, BrokerEpoch(request.broker_id, request.broker_epoch)
+        writer = self._writer
+        broker = BrokerEpoch(request.broker_id, request.broker_epoch)
         refused = self._problem(*broker)
         if refused is not None:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
@@ -300,7 +302,8 @@ class ClusterControlManager:
         if silence_ms:
             self._probe_silent_brokers(now_ms - silence_ms + silence_ms // PROBE_TIMEOUT_DIVISOR)
         self._elect_by_log_ends(self.log_comparisons.overdue(now_ms))
-        image, settings = self._writer.latest, self._settings
+        image = self._writer.latest
+        settings = self._settings
         if now_ms >= self._rebalance_due_ms:
             balanced = not self._config.rebalances_leaders or self._elect(
                 leader_changes.elect_preferred(image, settings)

@@ -298,13 +298,15 @@ class MetadataWriter:
         self.latest = self.image
         self._loader = MetadataLoader(self.image, self._loader.transaction)
         self._aborted = -1
-        refused, self._waiting = self._waiting, deque()
+        refused = self._waiting
+        self._waiting = deque()
         for waiting in refused:
             waiting.pending.complete(NOT_ACTIVE)
 
     def _publish(self, image: MetadataImage) -> None:
         """Make `image` the committed metadata, and notify the listeners."""
-        old, self.image = self.image, image
+        old = self.image
+        self.image = image
         if old.tenants and not image.tenants:
             # The last tenant was deleted, so Apache Kafka nodes may join the cluster again. They cannot read the old
             # tenant records in the log, so take a snapshot that replaces these records.
@@ -318,7 +320,8 @@ class MetadataWriter:
         while self._appended and self._appended[0].end <= offset:
             newest = self._appended.popleft().image
         if 0 <= self._aborted <= offset:
-            self._loader, self._aborted = MetadataLoader(self.image), -1
+            self._loader = MetadataLoader(self.image)
+            self._aborted = -1
         if newest is not None:
             self._publish(newest)
         while self._waiting and self._waiting[0].end <= offset:

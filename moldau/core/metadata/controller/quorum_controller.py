@@ -147,7 +147,8 @@ class QuorumController:
         self.writer.join_quorum()
         refused = self.writer.finish_restore()
         decision = broker_records.decide_registration(registration, self.quorum.end_offset)
-        self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
+        self.broker_id = registration.broker_id
+        self.broker_epoch = decision.answer
         refused = refused or self.writer.append(decision.records)
         if refused is not None:
             return completed(refused)
@@ -278,7 +279,8 @@ class QuorumController:
 
         Partitions in the failed directories move their leadership to another in-sync replica, if there is one.
         """
-        image, broker_id = self.latest, self.broker_id
+        image = self.latest
+        broker_id = self.broker_id
         if len(image.live_brokers()) > 1 and broker_id in image.brokers:
             gone = set(image.brokers[broker_id].directories) - set(online)
             given_up = leader_changes.remove_from_isrs(image, broker_id, self.settings.topics, directories=gone)

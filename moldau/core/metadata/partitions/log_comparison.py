@@ -163,7 +163,8 @@ class LogComparisons:
         Skip a partition that still waits for a replica.
         """
         for key in keys:
-            topic, index = image.topics_by_id.get(key[0]), key[1]
+            topic = image.topics_by_id.get(key[0])
+            index = key[1]
             if topic is None or not 0 <= index < len(topic.partitions):
                 self._waits.pop(key, None)
                 continue
@@ -185,7 +186,8 @@ class LogComparisons:
             return Comparison()
         ends: dict[int, ReplicaLogEnd] = {}
         for replica in partition.replicas:
-            report, broker = self._reports.get(replica), image.brokers.get(replica)
+            report = self._reports.get(replica)
+            broker = image.brokers.get(replica)
             if report is None or broker is None or report.broker_epoch != broker.epoch:
                 continue
             end = report.ends.get((topic.id, index))
@@ -196,7 +198,8 @@ class LogComparisons:
 
     def _keeps_waiting(self, topic: TopicImage, index: int, comparison: Comparison, now_ms: int) -> bool:
         """Return whether an election should still wait for absent replicas. Start the wait if needed."""
-        key, leader_epoch = (topic.id, index), topic.partitions[index].leader_epoch
+        key = (topic.id, index)
+        leader_epoch = topic.partitions[index].leader_epoch
         awaited = ", ".join(map(str, comparison.awaited))
         recovered = awaits_first_leader(topic.partitions[index])
         why = "has the newest log after the quorum's recovery" if recovered else "restarted after a crash"

@@ -149,7 +149,8 @@ def build_partition_change(
     old = topic.partitions[index]
     record = PartitionChangeRecord(partition_id=index, topic_id=topic.id)
     replicas = _or(target.replicas, old.replicas)
-    adding, removing = _or(target.adding, old.adding), _or(target.removing, old.removing)
+    adding = _or(target.adding, old.adding)
+    removing = _or(target.removing, old.removing)
     in_sync = _or(target.in_sync, old.isr)
     completed = complete_reassignment(replicas, adding, removing, in_sync)
     if completed is not None:
@@ -182,7 +183,8 @@ def build_partition_change(
     if elected.leader != old.leader:
         record.leader = elected.leader
         if elected.unclean:
-            in_sync, eligible = (elected.leader,), ()
+            in_sync = (elected.leader,)
+            eligible = ()
             # Write the ISR even if it is unchanged. That tells readers of the record that data may have been lost.
             record.isr = [elected.leader]
             if old.recovery_state != LeaderRecoveryState.RECOVERING:

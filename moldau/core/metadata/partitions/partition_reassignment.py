@@ -147,7 +147,8 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
     dropped = set(state.adding) - set(wanted)
     left = [replica for replica in state.isr if replica not in dropped]
     if not left:
-        dropped, left = set(), list(state.isr)
+        dropped = set()
+        left = list(state.isr)
     had = set(state.replicas) - set(state.adding)
     removing = sorted(set(state.replicas) - set(wanted) - dropped)
     adding = sorted(set(wanted) - had)

@@ -34,7 +34,8 @@ class RestoredEpochs:
 
     def __init__(self, files: Files, path: str, stored: Callable[[], MetadataImage]) -> None:
         """Read the file at `path`, and complete it from the stored metadata. Raise StorageError on failure."""
-        self._files, self._path = files, path
+        self._files = files
+        self._path = path
         try:
             self._backup = load_struct(files.read_file(path), BackupEpochs)
             if self._backup.epochs is None:
@@ -65,7 +66,8 @@ class RestoredEpochs:
 
     def _has_old_epochs(self, image: MetadataImage) -> bool:
         """Return whether a topic of the backup has a partition whose epoch has not been raised."""
-        before, now = self._backup.epochs or {}, _lowest_epochs(image)
+        before = self._backup.epochs or {}
+        now = _lowest_epochs(image)
         # A restore raises the epochs by at least HISTORY_GAP. Require only half of that, because the active controller
         # may have started from a backup with slightly lower epochs than this node's backup.
         return any(now[id] - before[id] < HISTORY_GAP // 2 for id in before.keys() & now.keys())

@@ -19,7 +19,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 def shares_problem(image: MetadataImage, reader: str, settings: Mapping[str, str]) -> str | None:
     """Return why tenant `reader` cannot have the shared topics in `settings`, or None if it can."""
-    before, after = shares_in(image.config(TENANT_RESOURCE, reader)), shares_in(settings)
+    before = shares_in(image.config(TENANT_RESOURCE, reader))
+    after = shares_in(settings)
     for alias, topic in after.items():
         if before.get(alias) == topic:
             continue

@@ -55,7 +55,8 @@ class TenantTopicPolicy:
         if tenant is None or tenant.limits.partitions is None:
             return None
         if tenant.name not in self._partitions:
-            topics, prefix = self._image.topics_by_name, tenant.prefix
+            topics = self._image.topics_by_name
+            prefix = tenant.prefix
             self._partitions[tenant.name] = sum(
                 len(topics[name].partitions) for name in topics if name.startswith(prefix)
             )

@@ -256,7 +256,9 @@ def _write(
         BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
         for number, (path, _, _) in enumerate(parts, 1)
     ]
-    size, partitions, tiered = 0, set(), set()
+    size = 0
+    partitions = set()
+    tiered = set()
     for folder, (_, pieces, contents) in zip(folders, parts, strict=True):
         prefix = f"{folder.folder}/" if folder.folder else ""
         for name, content in contents.items():

@@ -149,7 +149,8 @@ class TarTarget:
             info = self._tar.gettarinfo(arcname=piece.name, fileobj=file)
             # Always store a regular file. The staged file is a hard link, but the file's other names are not in the
             # archive.
-            info.type, info.linkname = tarfile.REGTYPE, ""
+            info.type = tarfile.REGTYPE
+            info.linkname = ""
             if piece.size is not None:
                 info.size = piece.size
             self._tar.addfile(info, file)

@@ -67,7 +67,8 @@ def probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
 
 async def _probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
     """Ask all other controllers and brokers concurrently for the state of their metadata."""
-    loop, node_id = asyncio.get_running_loop(), configs.broker.node_id
+    loop = asyncio.get_running_loop()
+    node_id = configs.broker.node_id
     links = NetworkClient(loop, f"node-{node_id}", inter_node_logins(configs.given, configs.broker, configs.cluster))
 
     def ask(address: NodeAddress, request: Any) -> asyncio.Future[RequestOutcome]:

@@ -43,7 +43,8 @@ class StoredLog(NamedTuple):
 
 def read_log(files: Files, path: str, static_voters: tuple[Voter, ...]) -> StoredLog:
     """Read the metadata in the data directory `path`. Raise StorageError if it is missing or unusable."""
-    meta, directory = read_meta(files, path), f"{path}/{METADATA_DIRECTORY}"
+    meta = read_meta(files, path)
+    directory = f"{path}/{METADATA_DIRECTORY}"
     if meta is None or not files.is_directory(directory):
         raise StorageError(f"{path} is not a data directory with a metadata log")
     reader = _LogReader(files, directory, static_voters)
@@ -89,7 +90,8 @@ class _LogReader:
     def _new_entries(self, segment: bytes) -> tuple[list[LogEntry], str]:
         """Return the entries of a segment that have not been replayed yet, and a description of any damage."""
         entries: list[LogEntry] = []
-        position, expected = 0, self.end.offset
+        position = 0
+        expected = self.end.offset
         try:
             for batch in read_batches(segment):
                 position += batch.size

@@ -138,7 +138,8 @@ class StoppedNode:
 
     def _keep_copy(self, copy_id: bytes) -> str:
         """Make a durable copy of the metadata directory, and return its path."""
-        files, directory = self._files, self.own.directory
+        files = self._files
+        directory = self.own.directory
         copy = f"{self.own.path}/{stray_directory(METADATA_TOPIC, 0, copy_id)}"
         files.make_directory(copy)
         for name in files.list(directory):

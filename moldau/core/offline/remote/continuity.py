@@ -32,7 +32,8 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
         return Findings([str(error)])
     if stored is None:
         return Findings([f"{path}/{MANIFEST} is missing"])
-    manifest, key = stored.manifest, f"{path}/{MANIFEST}"
+    manifest = stored.manifest
+    key = f"{path}/{MANIFEST}"
     problems = [f"{key} lists no segment for offsets {gap.start} to {gap.stop - 1}" for gap in _gaps(manifest)]
     if only_remote and manifest.end_offset < only_remote.stop:
         problems.append(

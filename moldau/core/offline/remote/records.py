@@ -39,7 +39,9 @@ def kept_records(
     Only the uploaded part of the current log can be compared. `warn` is called if yielded records may also be in the
     part that is still local. `complain` is called for each damaged object.
     """
-    path, manifest, (history, *later) = topic.path(partition), topic.manifests[partition], histories
+    path = topic.path(partition)
+    manifest = topic.manifests[partition]
+    history, *later = histories
     for problem in history.problems.get(partition, ()):
         complain(problem)
     if not (segments := history.segments.get(partition)):
@@ -52,7 +54,8 @@ def kept_records(
 
     log = other_log(starting_at(manifest.segments, manifest.start_offset))
     other_logs = [log, *(other_log(other.segments.get(partition, ())) for other in later)]
-    only_local, uncompared = range(manifest.end_offset, manifest.tiered_at), range(0)
+    only_local = range(manifest.end_offset, manifest.tiered_at)
+    uncompared = range(0)
     for batch in _records(bucket, path, segments, complain):
         records = [record for record in batch if not any(other.has(record) for other in other_logs)]
         if not log.has_diverged and (offsets := [record.offset for record in records if record.offset in only_local]):
@@ -81,7 +84,8 @@ class _OtherLog:
         while self._current is not None and self._current.offset < record.offset:
             self._current = next(self._records, None)
         if self._current is not None and self._current.offset == record.offset and self._current != record:
-            self._current, self.has_diverged = None, True
+            self._current = None
+            self.has_diverged = True
         return self._current == record
 
 

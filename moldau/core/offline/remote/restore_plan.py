@@ -52,7 +52,8 @@ def restore_configs(topic: StoredTopic) -> RestoreConfigs:
 
 def expiring_offsets(manifest: Manifest, retention_ms: int, retention_bytes: int, now_ms: int) -> int:
     """Return how many offsets of a restored partition these retention settings would delete at once."""
-    offset, size = manifest.start_offset, sum(segment.size for segment in manifest.segments)
+    offset = manifest.start_offset
+    size = sum(segment.size for segment in manifest.segments)
     for segment in manifest.segments:
         size -= segment.size
         newest = segment.uploaded_ms if segment.max_timestamp == NO_TIMESTAMP else segment.max_timestamp

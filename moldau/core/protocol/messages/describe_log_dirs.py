@@ -17,7 +17,9 @@ from moldau.core.protocol.schema import (
 
 # The operations of tiered storage that can fail. REMOTE_UPLOAD includes deleting segments, and REMOTE_PURGE is the
 # removal of a deleted topic's objects.
-REMOTE_READ, REMOTE_UPLOAD, REMOTE_PURGE = 1, 2, 3
+REMOTE_READ = 1
+REMOTE_UPLOAD = 2
+REMOTE_PURGE = 3
 
 
 @struct

@@ -18,7 +18,9 @@ from moldau.core.protocol.schema import (
 )
 
 # In Moldau, this request can also notify a partition's leader of one of these events.
-STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3
+STATE_CREATED = 1
+STATE_CHANGED = 2
+LEADER_CHANGED = 3
 
 
 @struct

@@ -63,7 +63,8 @@ def matches(text: str, prefix: str) -> bool:
     """Return whether a subject starts with `prefix` and is in the prefix's context. `:*:` matches any context."""
     if prefix.startswith(ANY_CONTEXT):
         return parse(text).name.startswith(prefix.removeprefix(ANY_CONTEXT))
-    wanted, subject = parse(prefix), parse(text)
+    wanted = parse(prefix)
+    subject = parse(text)
     return subject.context == wanted.context and subject.name.startswith(wanted.name)
 
 

@@ -115,7 +115,8 @@ class ConditionalLog:
         self._refusal: Refusal | None = _LOADING
         self._paused: Iterator[None] | None = None  # the replay, while it waits for the disk or a download
         self._end_offset = partition_log.end_offset
-        keeper, slices = self._keeper, self._keeper.replay_slices()
+        keeper = self._keeper
+        slices = self._keeper.replay_slices()
         while has_time and self._load(slices) and at_once:
             if partition_log.written_offset < partition_log.end_offset or keeper.congested or keeper.awaits_remote:
                 break
@@ -320,7 +321,8 @@ class ConditionalLog:
 
     def catch_up(self) -> None:
         """Update the index after failed writes and deleted records."""
-        partition_log, index = self._log, self.index
+        partition_log = self._log
+        index = self.index
         if partition_log.end_offset < self._end_offset:
             index.roll_back(partition_log.end_offset)
             self._end_offset = partition_log.end_offset

@@ -82,7 +82,9 @@ class RejectedBatches(dict[Key, RejectedSequences]):
         if code not in RETRIABLE_ERRORS or records is None or len(records) < HEADER_SIZE:
             return
         header = HEADER.unpack_from(records)
-        producer_id, epoch, sequence = header[PRODUCER_ID], header[PRODUCER_EPOCH], header[BASE_SEQUENCE]
+        producer_id = header[PRODUCER_ID]
+        epoch = header[PRODUCER_EPOCH]
+        sequence = header[BASE_SEQUENCE]
         if producer_id < 0 or sequence < 0 or (producers is not None and producers.gaps):
             return
         following = (sequence + header[LAST_OFFSET_DELTA] + 1) & SEQUENCE_MASK
@@ -143,12 +145,15 @@ class RejectedBatches(dict[Key, RejectedSequences]):
     def cause(self, records: Any, producers: ProducerStateManager) -> Refusal | None:
         """Return the original error if a batch is out of order only because this broker rejected an earlier batch."""
         header = HEADER.unpack_from(records)
-        producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
-        refused, state = self.of_known.get((producers, producer_id)), producers.state(producer_id)
+        producer_id = header[PRODUCER_ID]
+        epoch = header[PRODUCER_EPOCH]
+        refused = self.of_known.get((producers, producer_id))
+        state = producers.state(producer_id)
         if refused is None or state is None or refused.epoch != epoch:
             return None
         missing = (state[1][-1][1] + 1) & SEQUENCE_MASK if state[0] == epoch else 0
-        since, count = missing - refused.sequence, refused.following - refused.sequence
+        since = missing - refused.sequence
+        count = refused.following - refused.sequence
         was_refused = since & SEQUENCE_MASK < count & SEQUENCE_MASK
         return refused.answer if was_refused and _precedes(missing, header[BASE_SEQUENCE]) else None
 

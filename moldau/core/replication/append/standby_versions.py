@@ -65,7 +65,8 @@ class StandbyVersions:
         if self._slices is None and committed > self.keeper.offset:
             self._slices = self.keeper.replay_slices(committed)
         if self._slices is not None:
-            self._busy, self._left = True, SLICES_PER_TICK
+            self._busy = True
+            self._left = SLICES_PER_TICK
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:

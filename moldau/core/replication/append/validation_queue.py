@@ -115,7 +115,8 @@ class ValidationQueue:
         For a queued batch, `then` is later called once with the batch or a Refusal. `transactional` means that the
         request has a transactional id.
         """
-        config, gates = self.config, self._gates
+        config = self.config
+        gates = self._gates
         size = batch_validator.validate_batch(
             batch, config.max_message_bytes, config.segment_size, internal=False, transactional=transactional
         )
@@ -200,7 +201,8 @@ class ValidationQueue:
 
     def _answer(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
         """Pass the result to the batch's callback, at most once. An exception in the callback is logged."""
-        then, held.then = held.then, None
+        then = held.then
+        held.then = None
         if then is None:
             return  # the batch has already timed out
         try:

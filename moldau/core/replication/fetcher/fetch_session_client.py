@@ -50,9 +50,11 @@ class FetchSessionClient:
 
     def fill_request(self, request: FetchRequest, ask: Callable[[Key], FetchPartition]) -> None:
         """Write the session's id, epoch and changes into a request."""
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         self._known |= changed
-        request.session_id, request.session_epoch = self._id, self._epoch
+        request.session_id = self._id
+        request.session_epoch = self._epoch
         if self._epoch != FULL_EPOCH:
             self._epoch = next_epoch(self._epoch)
         request.topics = _by_topic(changed, ask)

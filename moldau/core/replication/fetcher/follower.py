@@ -146,7 +146,8 @@ class Follower(LocalReplica):
         - During the replica's initial copy, a new leader has compacted records that were not copied yet.
         - The log is empty, and its start offset is inside the first fetched batch.
         """
-        records, local = answer.records, self.log
+        records = answer.records
+        local = self.log
         if self.is_resumed:
             if local.end_offset >= answer.high_watermark:
                 self.is_resumed = False  # stop checking, because records above the high watermark are not compacted

@@ -59,7 +59,9 @@ class MirroredPartition:
     def __init__(self, partition: Partition, replicas: ReplicaManager, clock: Clock, config: MirrorConfig) -> None:
         self.partition = partition
         self.config = config
-        self.topic, self.topic_id, self.index = partition.topic, partition.topic_id, partition.index
+        self.topic = partition.topic
+        self.topic_id = partition.topic_id
+        self.index = partition.index
         self._replicas = replicas
         self._clock = clock
         self.leader_epoch = -1  # the current epoch at the source
@@ -115,8 +117,10 @@ class MirroredPartition:
         """Append the records of the source's response, or stop the partition if they do not continue its log."""
         if self.partition.closed or self.state == STOPPED:
             return _RETRY
-        end_offset, now_ms = self.log.end_offset, self._clock.wall_ms()
-        records, diverging = memoryview(answer.records or b""), answer.diverging_epoch
+        end_offset = self.log.end_offset
+        now_ms = self._clock.wall_ms()
+        records = memoryview(answer.records or b"")
+        diverging = answer.diverging_epoch
         if diverging.epoch >= 0:
             offset = truncation_offset(self.log.leader_epochs, end_offset, diverging.epoch, diverging.end_offset)
             return self.stop(f"the logs have diverged: the source lacks the records from offset {offset} on")
@@ -126,7 +130,8 @@ class MirroredPartition:
         if first is not None and self._is_comparing:
             if self._has_other_last_record(first):
                 return self.stop(f"the logs have diverged: the source has another record at offset {end_offset - 1}")
-            self._is_compared, self._is_comparing = True, False
+            self._is_compared = True
+            self._is_comparing = False
             if end_offset < answer.high_watermark:
                 return None
             first = None  # an idle partition gets no further response, so this one must confirm it
@@ -138,12 +143,15 @@ class MirroredPartition:
             return None
         if self._misses_tombstones(answer, now_ms):
             return self.stop("copying paused for longer than delete.retention.ms, so deletions may be missing")
-        self._has_begun, self._contact_ms = True, now_ms
+        self._has_begun = True
+        self._contact_ms = now_ms
         if self.is_transient:
             self._start_offset = answer.log_start_offset
         if first is not None and (refusal := self._append(records, first)):
             return refusal
-        self.state, self.problem, self.backoff_ms = COPYING, "", 0
+        self.state = COPYING
+        self.problem = ""
+        self.backoff_ms = 0
         # A new leader at the source can report a lower high watermark than its predecessor did.
         self.note_source_offset(max(self.source_offset, answer.high_watermark))
         return None
@@ -170,7 +178,8 @@ class MirroredPartition:
             self._restart_at(first.base_offset)
         refusal = append_replicated(self.log, records, self.partition.leader_epoch)
         if refusal is None:
-            self.settled, self._is_compared = False, True
+            self.settled = False
+            self._is_compared = True
             waiter = CallbackWaiter(self._committed, self._replicas.now_ms + COMMIT_WAIT_MS)
             self.partition.wait_committed(self.log.end_offset, waiter, None)
         return refusal
@@ -200,7 +209,8 @@ class MirroredPartition:
         """Record why the partition cannot be copied at the moment."""
         self._is_compared = self._is_comparing = False
         if self.state != STOPPED:
-            self.state, self.problem = WAITING, why
+            self.state = WAITING
+            self.problem = why
             self._problem_code = code
 
     def _restart_at(self, offset: int) -> None:
@@ -232,7 +242,8 @@ class MirroredPartition:
     def stop(self, why: str) -> Refusal:
         """Stop copying for good, and return the error for the fetcher."""
         if self.state != STOPPED:
-            self.state, self.problem = STOPPED, why
+            self.state = STOPPED
+            self.problem = why
             log.error("%s-%d is no longer mirrored: %s; see `moldau mirror status`", self.topic, self.index, why)
         return _RETRY
 
@@ -255,7 +266,8 @@ class MirroredPartition:
         """Update the lag and the log start offset after the high watermark has moved."""
         committed = self.partition.high_watermark
         if self._goal is not None and committed >= self._goal[0]:
-            self._complete_ms, self._goal = self._goal[1], None
+            self._complete_ms = self._goal[1]
+            self._goal = None
             self._contact_ms = max(self._contact_ms, self._complete_ms)
         if self.log.earliest_offset < self._start_offset <= committed and not self.partition.closed:
             self.partition.delete_records(self._start_offset)
@@ -284,12 +296,14 @@ class MirroredPartition:
         self.abort_transactions()
         # Wait until all in-sync followers report the same end offset. A follower that has not fetched in this epoch may
         # have a longer log, with transactions that are still open.
-        ends, in_sync = {partition.high_watermark, partition.last_stable_offset}, partition.in_sync
+        ends = {partition.high_watermark, partition.last_stable_offset}
+        in_sync = partition.in_sync
         if in_sync is not None:
             ends |= {progress.end_offset for id, progress in in_sync.followers.items() if id in in_sync.isr}
         # Also wait while the ISR is too small, because a follower outside the ISR could then become the leader.
         is_final = ends == {self.log.end_offset} and not partition.under_min_isr
-        self.state, self.problem = SEALED if is_final else WAITING, ""
+        self.state = SEALED if is_final else WAITING
+        self.problem = ""
 
     def _reported_code(self, *, is_under_min_isr: bool) -> str:
         """Return the ProblemCode for the partition's report, or "" if it has no problem."""

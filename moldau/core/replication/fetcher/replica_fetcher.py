@@ -39,7 +39,9 @@ from moldau.core.replication.throttle import ReplicationThrottle
 
 log = logging.getLogger("moldau.replication")
 
-LATEST, EARLIEST, EARLIEST_LOCAL = -1, -2, -4
+LATEST = -1
+EARLIEST = -2
+EARLIEST_LOCAL = -4
 
 Send = Callable[[Any, Callable[[Any], None], int], None]
 FIRST_BACKOFF_MS = 50
@@ -249,7 +251,8 @@ class ReplicaFetcher(Generic[T]):
             return
         if self._limit is not None and self._limit.exceeded(self._reader.now_ms()):
             return
-        config, reader = self._config, self._reader
+        config = self._config
+        reader = self._reader
         request = FetchRequest(
             replica_state=ReplicaState(reader.node_id, reader.broker_epoch()),
             max_wait_ms=config.fetch_wait_max_ms,
@@ -330,7 +333,8 @@ class ReplicaFetcher(Generic[T]):
                     throttle.record(len(answer.records), self._reader.now_ms())
                 self._schedule_fetch(key, follower)
                 return
-            code, why = refusal.code, refusal.message or refusal.code.name
+            code = refusal.code
+            why = refusal.message or refusal.code.name
         follower.note_error(why, code_of_error(code))
         if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
             log.warning("%s-%d cannot be copied from %s: %s", follower.topic, follower.index, self.peer, why)

@@ -42,7 +42,8 @@ class AlterPartitionManager:
         """Send the queued changes unless a request is in flight. Call it periodically, for retries."""
         if self._waiting or not self._wanted:
             return
-        wanted, self._wanted = self._wanted, {}
+        wanted = self._wanted
+        self._wanted = {}
         request = AlterPartitionRequest(self._node_id, self._broker_epoch())
         topics: dict[bytes, AlteredTopic] = {}
         for (topic_id, index), (partition, change) in wanted.items():
@@ -78,7 +79,8 @@ class AlterPartitionManager:
             (topic.topic_id, part.partition_index): part for topic in outcome.topics for part in topic.partitions
         }
         for key, (partition, change) in asked.items():
-            in_sync, answer = partition.in_sync, answers.get(key)
+            in_sync = partition.in_sync
+            answer = answers.get(key)
             if in_sync is None or partition.closed:
                 continue
             if answer is not None and not answer.error_code:

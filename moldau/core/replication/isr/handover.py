@@ -18,7 +18,8 @@ def is_successor(partition: Partition, state: PartitionImage, follower: int, off
 
     The follower's log ends at `offset` in `last_epoch`.
     """
-    log, in_sync = partition.log, partition.in_sync
+    log = partition.log
+    in_sync = partition.in_sync
     if in_sync is None or follower in in_sync.isr or follower not in in_sync.followers or follower in in_sync.lost:
         return False
     if not log.durable or not offset > log.end_offset == log.replica.recovered_end:

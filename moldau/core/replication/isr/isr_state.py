@@ -217,7 +217,8 @@ class IsrState:
         if self.pending is not None or not self._eligible(id, broker_epoch):
             return None
         progress = self.followers[id] = FollowerState(now_ms)
-        progress.broker_epoch, progress.fetched_ms = broker_epoch, now_ms
+        progress.broker_epoch = broker_epoch
+        progress.fetched_ms = now_ms
         self.successor = id
         self.maximal = frozenset((*self.isr, id))
         return self._propose((self._me, id))

@@ -86,6 +86,7 @@ class LogEndReporter:
         if partition_log.offline or (damage is not None and damage.kind is DamageKind.TAIL):
             end.end_offset = UNUSABLE_LOG
         else:
-            end.end_offset, end.damaged = partition_log.end_offset, damage is not None
+            end.end_offset = partition_log.end_offset
+            end.damaged = damage is not None
             end.epochs = [EpochStart(*entry) for entry in partition_log.leader_epochs.entries[-REPORTED_EPOCHS:]]
         return end

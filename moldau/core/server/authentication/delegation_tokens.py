@@ -99,7 +99,8 @@ class DelegationTokenManager:
         """Remove expired tokens periodically."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._interval_ms
-            image, wall_ms = self._controller.image, self._clock.wall_ms()
+            image = self._controller.image
+            wall_ms = self._clock.wall_ms()
             if any(delegation_tokens.is_expired(token, wall_ms) for token in delegation_tokens.tokens(image)):
                 self._controller.decide(delegation_tokens.decide_removal)
 

@@ -132,7 +132,8 @@ class OAuthTokenValidator:
             self._times.failed(now_ms)
             left = "still using the previous keys" if self._keys else "no token can be checked"
             log.warning("cannot fetch the signing keys from %s: %s; %s", self._settings.config.keys_url, error, left)
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for submit in waiting:
             submit()
 

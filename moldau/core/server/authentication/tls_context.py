@@ -85,7 +85,8 @@ def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
 
     Raise ConfigError if the key or certificates are unusable. The message never contains a key.
     """
-    own, trusted = read(settings.own), read(settings.trusted)
+    own = read(settings.own)
+    trusted = read(settings.trusted)
     try:
         context = client_context(ca_text=trusted.decode("ascii", "ignore") or None)
         if own:

@@ -52,7 +52,8 @@ class DirectoryAssignmentReporter:
 
     def _send(self) -> None:
         """Send all unsent assignments, and queue them again if the request fails."""
-        placed, self.unsent = self.unsent, {}
+        placed = self.unsent
+        self.unsent = {}
 
         def answered(outcome: Refusal | bool) -> None:
             self.in_flight = False

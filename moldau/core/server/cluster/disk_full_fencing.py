@@ -44,7 +44,9 @@ class DiskFullFencing:
         """Stop asking for this broker to be fenced, because no disk is full."""
         if self.wanted:
             log.info("there is free space again: this broker returns to the cluster")
-        self.wanted, self._due_ms, self._seen = False, None, None
+        self.wanted = False
+        self._due_ms = None
+        self._seen = None
 
     def evaluate(self, image: MetadataImage, full_disks: int, now_ms: int) -> None:
         """Update `wanted`, the decision whether to fence this broker for its full disk."""
@@ -55,14 +57,16 @@ class DiskFullFencing:
             log.warning(
                 "the disk is full: fencing this broker until there is free space, so that other replicas take over"
             )
-            self.wanted, self._due_ms = True, None
+            self.wanted = True
+            self._due_ms = None
 
     def _reconsider(self, image: MetadataImage, now_ms: int) -> None:
         """Schedule this broker's fencing if that would help. Cancel the fencing if a partition needs this broker."""
         if any(self._is_needed(state) for topic in image.topics_by_id.values() for state in topic.partitions):
             if self.wanted:
                 log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")
-            self.wanted, self._due_ms = False, None
+            self.wanted = False
+            self._due_ms = None
         elif not self.wanted:
             turn = self._turn(image)
             if turn is None:

@@ -84,7 +84,8 @@ def security_to_join(
     logins = _login_settings(settings, listeners, controller_listener.upper())
     hidden = [name for name in security.keys() - settings.keys() if not _PASSWORD_LOGIN.search(name)]
     secured = [name for name in (*listeners, controller_listener.upper()) if protocol_of(settings, name) in _SECURED]
-    secrets, is_audited = sorted({*hidden, *logins}), bool(configured.get(AUDIT_DIRECTORY))
+    secrets = sorted({*hidden, *logins})
+    is_audited = bool(configured.get(AUDIT_DIRECTORY))
     return JoinSecurity(settings, secrets, listeners, is_audited, unreadable=() if is_complete else tuple(secured))
 
 
@@ -116,7 +117,8 @@ def logins_from_client(settings: Mapping[str, str], client: Mapping[str, str]) -
     `client` uses librdkafka's setting names.
     """
     mechanism = client.get("sasl.mechanism") or client.get("sasl.mechanisms", "")
-    user, password = client.get("sasl.username"), client.get("sasl.password")
+    user = client.get("sasl.username")
+    password = client.get("sasl.password")
     if not user or not password:
         return {}
     options = f"username={_quoted(user)} password={_quoted(password)}"

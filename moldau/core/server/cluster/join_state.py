@@ -96,7 +96,8 @@ def _renumber(files: Files, directory: str, state: JoinState) -> None:
 
     Raise StorageError if the directory has partitions or belongs to another cluster.
     """
-    path, node_id = f"{directory}/{META_FILE}", int(state.settings["node.id"])
+    path = f"{directory}/{META_FILE}"
+    node_id = int(state.settings["node.id"])
     if not files.exists(path):
         return
     meta = decode_meta_properties(files.read_file(path))

@@ -173,7 +173,8 @@ class ClusterMembership:
             )
 
     def _registered(self, epoch: int) -> None:
-        self._controller.broker_id, self._controller.broker_epoch = self._configs.broker.node_id, epoch
+        self._controller.broker_id = self._configs.broker.node_id
+        self._controller.broker_epoch = epoch
 
     # -- the active controller
 
@@ -204,7 +205,8 @@ class ClusterMembership:
 
     def watch_brokers(self) -> None:
         """Let this node's controller probe and fence unresponsive brokers."""
-        config, membership = self._configs.broker, self._controller.membership
+        config = self._configs.broker
+        membership = self._controller.membership
         listener = inter_broker_listener(config, self._configs.cluster)
         known = [*config.advertised_endpoints(), *config.endpoints(), *advertised_controllers(config)]
         host = next((endpoint.host for endpoint in known if endpoint.name == listener), known[0].host)

@@ -102,7 +102,9 @@ def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
 
 def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
     """Return the definitions of the coordinators' internal topics, by name."""
-    groups, transactions, share = configs.groups, configs.transactions, configs.share
+    groups = configs.groups
+    transactions = configs.transactions
+    share = configs.share
     sizes = {
         TRANSACTIONS_TOPIC: (transactions.topic_partitions, transactions.topic_replication_factor),
         SHARE_STATE: (share.topic_partitions, share.topic_replication_factor),

@@ -86,7 +86,8 @@ class ApiEndpoint:
 
     def count(self, counts: ResponseCounters) -> None:
         """Count responses in `counts` as they are encoded. Produce errors are counted by the partitions."""
-        self.counts, self.times = counts, counts.times
+        self.counts = counts
+        self.times = counts.times
         if isinstance(counts, FetchCounters):
             self.encode_chunks = counts.counting_chunks(self.encode_chunks, by_id=self.version >= FETCH_BY_ID_SINCE)
         elif self.encode is not None and self.api.key != PRODUCE:

@@ -240,7 +240,8 @@ class EventLoopMeter:
 
     def tick(self, now_ms: int) -> None:
         """Record how late this tick is, and update the idle ratio. Call this every `interval_ms`."""
-        last, self._last_ms = self._last_ms, now_ms
+        last = self._last_ms
+        self._last_ms = now_ms
         if last is None:
             self._window_ms = now_ms
             return
@@ -250,4 +251,5 @@ class EventLoopMeter:
             busy_ns = self._thread_time()
             used = (busy_ns - self._busy_before_ns) / (passed_ms * 1_000_000)
             self.idle = round(min(1.0, max(0.0, 1.0 - used)), 4)
-            self._busy_before_ns, self._window_ms = busy_ns, now_ms
+            self._busy_before_ns = busy_ns
+            self._window_ms = now_ms

@@ -15,7 +15,8 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import FieldSpec, schema_of
 
-FETCH, METADATA = 1, 3
+FETCH = 1
+METADATA = 3
 
 # In these APIs, the top-level error concerns the fetch session or the cluster. Other errors belong on topics and
 # partitions.

@@ -45,7 +45,9 @@ class ResponseCache:
             or authorizer is not self._authorizer
         ):
             self.clear()
-            self._topics, self._brokers, self._authorizer = image.topics_by_id, image.brokers, authorizer
+            self._topics = image.topics_by_id
+            self._brokers = image.brokers
+            self._authorizer = authorizer
             self._tenants = image.tenants
             return None
         return self._answers.get(question)

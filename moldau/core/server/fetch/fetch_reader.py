@@ -170,7 +170,8 @@ class FetchReader:
 
     def _idle_partitions(self) -> IdlePartitions | None:
         """Return the connection's remembered results that are valid for this request, or None if it cannot use any."""
-        ctx, request = self.ctx, self.request
+        ctx = self.ctx
+        request = self.request
         # Each read of a follower reports its progress, and a negative size limit affects the first partition read.
         if self.follower >= 0 or self._bytes_max < 0:
             return None
@@ -227,7 +228,8 @@ class FetchReader:
         This affects only a fetch that would otherwise return almost at once.
         """
         if self._is_in_a_hurry() and not self.size:
-            self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
+            self._max_wait_ms = SYNC_WAIT_MS
+            self.bytes_min = 1
 
     def new_pass(self) -> FetchReader:
         """Read the same request again, and return the new reader."""
@@ -270,7 +272,8 @@ class FetchReader:
         answers = FetchableTopicResponse(topic.topic, topic.topic_id)
         absent: list[PartitionData] = []
         failed = False
-        idle, key = self.idle, topic.topic or topic.topic_id
+        idle = self.idle
+        key = topic.topic or topic.topic_id
         remembered = None if idle is None else idle.results.get(key)
         idle_count = 0
         for part in topic.partitions:
@@ -502,7 +505,8 @@ class FetchReader:
             # this broker does.
             known = part.current_leader_epoch == UNCHECKED
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if known else ErrorCode.UNKNOWN_LEADER_EPOCH
-        log, offset = partition.log, part.fetch_offset
+        log = partition.log
+        offset = part.fetch_offset
         if in_sync.handing_over:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if offset > log.end_offset and self.ctx.services.replicas.hands_over_to(
@@ -510,7 +514,8 @@ class FetchReader:
         ):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.records_follower_offsets and log.start_offset <= offset <= log.written_offset:
-            epoch, end_offset = part.last_fetched_epoch, offset
+            epoch = part.last_fetched_epoch
+            end_offset = offset
             if epoch >= 0:
                 epoch, end_offset = log.end_offset_for(epoch, partition.leader_epoch)
             if epoch == part.last_fetched_epoch and offset <= end_offset:  # otherwise the follower's log has diverged
@@ -622,8 +627,10 @@ class DelayedFetch(Pending[FetchResponse]):
     def _recheck(self) -> None:
         """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""
         self._look = None
-        reading, sizes = self._reading, self._sizes
-        moved, self._moved = self._moved, {}
+        reading = self._reading
+        sizes = self._sizes
+        moved = self._moved
+        self._moved = {}
         for partition in moved:
             size = reading.measure(partition, reading.partitions[partition])
             if size < 0:

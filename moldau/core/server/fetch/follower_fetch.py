@@ -59,7 +59,8 @@ def try_follower_fast_path(
     if part is None or not _is_plain(part.partition, asked.current_leader_epoch) or not _is_only_due(session, part):
         return None
     partition: Partition = part.partition
-    log, offset = partition.log, asked.fetch_offset
+    log = partition.log
+    offset = asked.fetch_offset
     wait_ms = request.max_wait_ms if ctx.authentication is None else ctx.authentication.cap_wait_ms(request.max_wait_ms)
     if (
         offset != log.written_offset
@@ -167,8 +168,10 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
 
     def _records(self) -> SinglePartitionFetchResponse | None:
         """Return a response with the partition's new records, or None if the general path is needed."""
-        session, part = self._session, self._part
-        partition, asked = part.partition, part.asked
+        session = self._session
+        part = self._part
+        partition = part.partition
+        asked = part.asked
         if not _is_only_due(session, part) or not _is_plain(partition, asked.current_leader_epoch):
             return None
         log = partition.log
@@ -176,7 +179,8 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         records = _records_from(log, asked.fetch_offset, bytes_max)
         if records is None:
             return None
-        high_watermark, start_offset = partition.high_watermark, log.earliest_offset
+        high_watermark = partition.high_watermark
+        start_offset = log.earliest_offset
         session.mark_records_sent(part, high_watermark, start_offset)
         watermarks = (high_watermark, partition.last_stable_offset, start_offset)
         return encode_response(session.id, part.topic_id, partition.index, watermarks, records)

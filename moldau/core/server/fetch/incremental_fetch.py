@@ -89,7 +89,8 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
 
 def open_session(reading: FetchReader) -> None:
     """Open a session for a full fetch that is about to be answered, if the cache has room."""
-    response, request = reading.response, reading.request
+    response = reading.response
+    request = reading.request
     asked = {
         (topic.topic, topic.topic_id, part.partition): part for topic in request.topics for part in topic.partitions
     }
@@ -134,7 +135,9 @@ class IncrementalFetchReader:
 
     def look(self) -> None:
         """Read the session's changed or requested partitions, and set `enough` if no wait is needed."""
-        session, reading, answers = self.session, self.reading, self.answers
+        session = self.session
+        reading = self.reading
+        answers = self.answers
         # A different follower id or an invalid size limit affects every partition, so all must be read.
         if reading.follower != session.follower or reading.request.max_bytes < 0:
             session.due = dict.fromkeys(session.partitions.values())
@@ -169,7 +172,8 @@ class IncrementalFetchReader:
 
     def finish(self) -> FetchResponse:
         """Build the response from the partitions that have something new."""
-        session, response = self.session, self.reading.response
+        session = self.session
+        response = self.reading.response
         response.session_id = session.id
         responses = response.responses
         for part, answer in self.answers:
@@ -198,7 +202,8 @@ class IncrementalFetchReader:
 
     def _find(self, part: SessionPartition) -> tuple[bool, PartitionData]:
         """Look up and read a partition that was missing or closed. Return whether it exists, and its result."""
-        reading, index = self.reading, part.asked.partition
+        reading = self.reading
+        index = part.asked.partition
         replicas = reading.ctx.services.replicas
         part.partition = None
         by_id = self.session.by_id
@@ -218,7 +223,8 @@ class IncrementalFetchReader:
             return True, reading.not_leader(part.topic, part.topic_id, index)
         part.partition = partition
         # The follower may have fetched before this broker became the leader, so its offset is not recorded yet.
-        counted, reading.records_follower_offsets = reading.records_follower_offsets, True
+        counted = reading.records_follower_offsets
+        reading.records_follower_offsets = True
         answer = reading.read_partition(partition, part.asked)
         reading.records_follower_offsets = counted
         return True, answer
@@ -265,7 +271,8 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def moved(self, part: SessionPartition) -> None:
         """React to a change in one partition: respond, wait briefly for more records, or keep waiting."""
         if not self._needs_min_bytes:
-            partition, asked = part.partition, part.asked
+            partition = part.partition
+            asked = part.asked
             if ends_wait(partition, asked):
                 self.answer()
             elif asked.fetch_offset >= self._readable(partition):
@@ -312,8 +319,10 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def _recheck(self) -> None:
         """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""
         self._look = None
-        reading, sizes = self._looked.reading, self._sizes
-        moved, self._moved = self._moved, {}
+        reading = self._looked.reading
+        sizes = self._sizes
+        moved = self._moved
+        self._moved = {}
         for part in moved:
             size = reading.measure(part.partition, part.asked)
             if size < 0:
@@ -327,7 +336,8 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def replaced(self) -> None:
         """Fail this waiting fetch, because a newer fetch has arrived in the same session."""
         self._leave()
-        code, session_id = ErrorCode.INVALID_FETCH_SESSION_EPOCH, self._session.id
+        code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
+        session_id = self._session.id
         self.complete(FetchResponse(error_code=code, session_id=session_id))
 
     def answer(self) -> None:

@@ -95,7 +95,8 @@ class _SegmentReader:
         self._index_path = segment.offsets.path
         self._index_handle: int | None = None
         self._pages: dict[int, bytes] = {}
-        self._window, self._window_start = b"", 0
+        self._window = b""
+        self._window_start = 0
         self._latest = (0, 0, b"")  # base offset, next offset and bytes of the batch that was read last
         self._after_latest = 0  # the position of the batch after it
 
@@ -111,7 +112,8 @@ class _SegmentReader:
 
         Unlike `index.floor`, this reuses one open file and its pages for many lookups.
         """
-        count, last = index.flushed, index.last
+        count = index.flushed
+        last = index.last
         if last is not None and last[0] <= offset:
             return last
         relative = offset - self._base_offset
@@ -142,7 +144,8 @@ class _SegmentReader:
         if base_offset <= offset < next_offset:
             return base_offset, batch
         if batch and next_offset <= offset and (entry is None or entry[1] <= self._after_latest):
-            position, expected = self._after_latest, next_offset
+            position = self._after_latest
+            expected = next_offset
         else:
             position, expected = self._scan_start(entry, may_block)
         give_up = position + SCAN_ON_LOOP_MAX
@@ -150,7 +153,8 @@ class _SegmentReader:
             header = self._header(position, may_block)
             if header is None or header[BASE_OFFSET] != expected or expected > offset:
                 raise DamagedSegment(f"{self._path}: at byte {position}: no valid batch at offset {expected}")
-            size, expected = header[LENGTH] + LENGTH_FROM, expected + header[LAST_OFFSET_DELTA] + 1
+            size = header[LENGTH] + LENGTH_FROM
+            expected = expected + header[LAST_OFFSET_DELTA] + 1
             if offset < expected:
                 break
             position += size
@@ -160,7 +164,8 @@ class _SegmentReader:
         batch = self._window[start : start + size]
         if checksum(batch[CRC_FROM:]) != header[CHECKSUM]:
             raise DamagedSegment(f"{self._path}: at byte {position}: the batch does not match its checksum")
-        self._latest, self._after_latest = (header[BASE_OFFSET], expected, batch), position + size
+        self._latest = (header[BASE_OFFSET], expected, batch)
+        self._after_latest = position + size
         return header[BASE_OFFSET], batch
 
     def _scan_start(self, entry: IndexEntry | None, may_block: bool) -> tuple[int, int]:
@@ -192,7 +197,8 @@ class _SegmentReader:
         probe.position, probe.length = position, min(max(size, WINDOW), self._size - position)
         if not may_block and not is_cached(probe, position):
             raise WouldBlock
-        self._window, self._window_start = probe.read(), position
+        self._window = probe.read()
+        self._window_start = position
         if len(self._window) < size:
             raise DamagedSegment(f"{self._path}: the file ends within the batch at byte {position}")
         return 0

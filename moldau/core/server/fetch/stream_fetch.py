@@ -93,7 +93,8 @@ def _led_partition(ctx: RequestContext, request: FetchRequest, version: int) -> 
 
     Otherwise return an error code.
     """
-    (topic,), replicas = request.topics, ctx.services.replicas
+    (topic,) = request.topics
+    replicas = ctx.services.replicas
     if ctx.services.authorizer is not None and not may_read(ctx, topic.topic, topic.topic_id):
         return DENIED
     by_id = version >= TOPIC_IDS_SINCE
@@ -103,7 +104,8 @@ def _led_partition(ctx: RequestContext, request: FetchRequest, version: int) -> 
     index = topic.partitions[0].partition
     if not 0 <= index < len(hosted):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    partition, lease = hosted[index], replicas.lease
+    partition = hosted[index]
+    lease = replicas.lease
     if partition and (lease is None or lease.covers(partition, ctx.services.fetch_sessions, ctx.clock.monotonic_ms())):
         return partition
     return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -138,7 +140,8 @@ class StreamFetch(Pending[FetchResponse]):
         self._ctx = ctx
         self._request = request
         self._partition = partition
-        config, asked = ctx.services.config, request.topics[0].partitions[0]
+        config = ctx.services.config
+        asked = request.topics[0].partitions[0]
         limits = request.max_bytes, asked.partition_max_bytes, config.fetch_max_bytes, config.stream_fetch_max_bytes
         self._bytes_max = max(0, min(limits))
         self._timer: asyncio.TimerHandle | None = None
@@ -180,7 +183,8 @@ class StreamFetch(Pending[FetchResponse]):
     def _fail_if_unusable(self) -> bool:
         """Fail the request if the partition can no longer serve it. Return whether the request has ended."""
         partition = self._partition
-        epoch, damage = self._request.topics[0].partitions[0].current_leader_epoch, partition.log.damage
+        epoch = self._request.topics[0].partitions[0].current_leader_epoch
+        damage = partition.log.damage
         if partition.closed:
             self._fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif epoch not in (UNCHECKED, partition.leader_epoch):
@@ -209,7 +213,8 @@ class StreamFetch(Pending[FetchResponse]):
             may_block=may_block,
         )
         if location is COLD:
-            services, lookups = self._ctx.services, map(_lookup_of, self._request.stream_queries or ())
+            services = self._ctx.services
+            lookups = map(_lookup_of, self._request.stream_queries or ())
             appends.prefetch_streams(
                 services.cold_reads, lookups, services.config.stream_fetch_max_records, self._begin
             )
@@ -224,9 +229,13 @@ class StreamFetch(Pending[FetchResponse]):
 
         Return False if the request has failed, or if the index must first be loaded from disk.
         """
-        log, left = self._partition.log, self._ctx.services.config.stream_fetch_max_records
-        self._locations, self._held, self._needed = [], None, 0
-        self._start_offset, self._end_offset = log.earliest_offset, log.end_offset
+        log = self._partition.log
+        left = self._ctx.services.config.stream_fetch_max_records
+        self._locations = []
+        self._held = None
+        self._needed = 0
+        self._start_offset = log.earliest_offset
+        self._end_offset = log.end_offset
         for query in self._request.stream_queries or ():
             limit = min(query.limit, left)
             location = self._locate(query, limit, may_block=may_block)
@@ -250,7 +259,8 @@ class StreamFetch(Pending[FetchResponse]):
 
     def _wait(self) -> None:
         """Start the timeout, and ask the partition to notify this fetch of changes."""
-        wait_ms, authentication = max(self._request.max_wait_ms, COMMIT_WAIT_MS), self._ctx.authentication
+        wait_ms = max(self._request.max_wait_ms, COMMIT_WAIT_MS)
+        authentication = self._ctx.authentication
         if authentication is not None:
             wait_ms = authentication.cap_wait_ms(wait_ms)
         self._timer = self._ctx.services.loop.call_later(wait_ms / 1000, self._expire)
@@ -269,7 +279,8 @@ class StreamFetch(Pending[FetchResponse]):
 
         Later batches are not awaited, because together they could exceed the whole download cache.
         """
-        partition, remote = self._partition, self._partition.log.remote
+        partition = self._partition
+        remote = self._partition.log.remote
         first = next((location.ranges for location in self._locations if location.ranges), ())
         if remote is None or not first or not self._may_await_download:
             return False
@@ -390,7 +401,8 @@ class StreamFetch(Pending[FetchResponse]):
 
         `is_local` means that the error came from the log's own file instead of a downloaded chunk.
         """
-        partition, corrupt = self._partition, isinstance(error, CorruptData)
+        partition = self._partition
+        corrupt = isinstance(error, CorruptData)
         logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
         # Running out of file descriptors or memory does not mean that the log is damaged.
         is_lost = isinstance(error, OSError) and error.errno == errno.EIO

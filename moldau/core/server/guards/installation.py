@@ -127,7 +127,8 @@ def install_guards(table: DispatchTable) -> None:
     guards = GUARDS if table.kind is ListenerKind.BROKER else {**GUARDS, **CONTROLLER_GUARDS}
     for key, api in list(table.apis.items()):
         if key in guards:
-            guard, handler = guards[key], table.handler(key)
+            guard = guards[key]
+            handler = table.handler(key)
             table.set_handler(key, with_redaction(api, handler if guard is None else partial(guard, handler)))
         else:
             log.warning("%s is disabled because it has no authorization check", api.name)
@@ -143,7 +144,8 @@ def create_authorizer(
     """
     if not config.authorizer_class_name:
         return None
-    users, open_to_all = parse_super_users(config.super_users), config.allow_everyone_without_acl
+    users = parse_super_users(config.super_users)
+    open_to_all = config.allow_everyone_without_acl
     if not image.tenants:
         return Authorizer(image.acls.values(), super_users=users, allow_without_acl=open_to_all)
     return TenantAuthorizer(

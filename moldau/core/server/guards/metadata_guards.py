@@ -66,7 +66,8 @@ def _all_visible_topics(
     ctx: RequestContext, ask: AccessCheck, request: MetadataRequest, version: int
 ) -> MetadataResponse | RedactedResponse:
     """Return the metadata of all topics that the client may describe, from the cache if possible."""
-    image, cache = ctx.image, ctx.services.answer_cache
+    image = ctx.image
+    cache = ctx.services.answer_cache
     client = (ctx.principal, ctx.principal_groups, ctx.client_host, ctx.listener_name, ctx.advertised_host())
     cache_key = (MetadataRequest, *client, version)
     is_cacheable = not _wants_authorized_operations(request)

@@ -157,7 +157,8 @@ def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
 
     This runs before the response is encoded and cached.
     """
-    visibility, places = visibility_for(ctx), name_fields(type(answer))
+    visibility = visibility_for(ctx)
+    places = name_fields(type(answer))
     if visibility is not None and places is not None:
         in_request = name_fields(type(request))
         ResponseRedactor(visibility, lambda: frozenset(names_of(in_request, request)), ctx.image.topics_by_name).redact(

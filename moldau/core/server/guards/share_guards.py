@@ -37,7 +37,8 @@ def state(handler: Handler, ctx: RequestContext, request: Any, version: int) -> 
     """Require CLUSTER_ACTION for the share group state APIs, and report a denial for each partition."""
     if AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION):
         return handler(ctx, request, version)
-    api, code = APIS[schema_of(type(request)).key], ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    api = APIS[schema_of(type(request)).key]
+    code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     return error_response(api, request, version, code, "Cluster authorization failed.") or api.response()
 
 

@@ -140,7 +140,8 @@ def install_produce_fast_path(table: DispatchTable) -> None:
     Call this after installing all other wrappers. The fast path bypasses them, which is safe because they do nothing
     for a fully authorized request.
     """
-    handler, guarded = table.unwrapped_handler(PRODUCE), table.handler(PRODUCE)
+    handler = table.unwrapped_handler(PRODUCE)
+    guarded = table.handler(PRODUCE)
 
     @decodes_with(produce_fast_path.decoder)
     def produce(ctx: RequestContext, request: ProduceRequest | SingleBatchProduce, version: int) -> Any:
@@ -227,7 +228,8 @@ def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRe
     rows: list[DeletableTopicResult] = []
 
     def passes(topic: DeleteTopicState) -> bool:
-        name, by_id = topic.name, topic.topic_id != ZERO_UUID and topic.name is None
+        name = topic.name
+        by_id = topic.topic_id != ZERO_UUID and topic.name is None
         image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(name or "")
         if by_id and image is not None:
             name = image.name

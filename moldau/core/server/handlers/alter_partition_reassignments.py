@@ -37,7 +37,8 @@ def alter_partition_reassignments(
     def decided(outcome: Sequence[Refusal | None] | Refusal) -> AlterPartitionReassignmentsResponse:
         response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=may_change)
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
-            response.error_code, response.error_message = outcome.code, outcome.message
+            response.error_code = outcome.code
+            response.error_message = outcome.message
             outcome = [outcome] * len(wanted)
         elif request.topics:
             response.error_message = None

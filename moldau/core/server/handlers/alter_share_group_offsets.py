@@ -43,7 +43,8 @@ def alter_share_group_offsets(
     def respond(results: Results | Refusal) -> AlterShareGroupOffsetsResponse:
         if isinstance(results, Refusal):
             return AlterShareGroupOffsetsResponse(error_code=results.code, error_message=results.message)
-        response, outcomes = AlterShareGroupOffsetsResponse(), by_topic(results)
+        response = AlterShareGroupOffsetsResponse()
+        outcomes = by_topic(results)
         for topic in request.topics:
             topic_id = known[topic.topic_name].id if topic.topic_name in known else ZERO_UUID
             parts = []

@@ -19,6 +19,7 @@ from moldau.core.server.dispatch.context import RequestContext
 def broker_heartbeat(
     ctx: RequestContext, request: BrokerHeartbeatRequest, version: int
 ) -> Pending[BrokerHeartbeatResponse]:
-    membership, broker = ctx.controller.membership, BrokerEpoch(request.broker_id, request.broker_epoch)
+    membership = ctx.controller.membership
+    broker = BrokerEpoch(request.broker_id, request.broker_epoch)
     ctx.on_closed = lambda: membership.connection_lost(broker)
     return membership.heartbeat(request)

@@ -66,7 +66,9 @@ def _problem(request: ConsumerGroupHeartbeatRequest, version: int) -> Refusal | 
     epoch = request.member_epoch
     joins = epoch == JOINING_EPOCH
     needs_id = version >= MEMBER_ID_REQUIRED_SINCE or epoch > 0 or epoch == LEAVING_EPOCH
-    owned, names, regex = request.topic_partitions, request.subscribed_topic_names, request.subscribed_topic_regex
+    owned = request.topic_partitions
+    names = request.subscribed_topic_names
+    regex = request.subscribed_topic_regex
     checks = (
         (needs_id and not request.member_id.strip(), "MemberId can't be empty."),
         (not request.group_id.strip(), "GroupId can't be empty."),

@@ -133,7 +133,8 @@ def _starts_saved(ctx: RequestContext, directory: LogDirectory, parts: list[Part
         timer.cancel()
         if not ended.done:
             for part in parts if code else ():
-                part.low_watermark, part.error_code = NO_OFFSET, code
+                part.low_watermark = NO_OFFSET
+                part.error_code = code
             ended.complete(True)
 
     timer = ctx.services.loop.call_later(wait_ms / 1000, end, ErrorCode.REQUEST_TIMED_OUT)

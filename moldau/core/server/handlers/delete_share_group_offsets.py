@@ -29,13 +29,15 @@ def delete_share_group_offsets(
 ) -> Pending[DeleteShareGroupOffsetsResponse]:
     if problem := group_problem(ctx, request.group_id):
         raise KafkaError(problem.code, problem.message)
-    names, known = [topic.topic_name for topic in request.topics], ctx.image.topics_by_name
+    names = [topic.topic_name for topic in request.topics]
+    known = ctx.image.topics_by_name
     ids = {name: known[name].id for name in names if name in known}
 
     def respond(results: Results | Refusal) -> DeleteShareGroupOffsetsResponse:
         if isinstance(results, Refusal):
             return DeleteShareGroupOffsetsResponse(error_code=results.code, error_message=results.message)
-        response, outcomes = DeleteShareGroupOffsetsResponse(), by_topic(results)
+        response = DeleteShareGroupOffsetsResponse()
+        outcomes = by_topic(results)
         for name in names:
             topic_id = ids[name] if ids.get(name) in outcomes else ZERO_UUID
             outcome = outcomes.get(topic_id, _NO_STATE if name in ids else UNKNOWN_PARTITION)

@@ -75,7 +75,8 @@ def _damaged_replicas(ctx: RequestContext) -> DescribeConfigsResourceResult:
 
 def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[ConfigEntry] | Refusal:
     """Return all config entries of one resource, or the error for an invalid resource."""
-    kind, name = resource.resource_type, resource.resource_name
+    kind = resource.resource_type
+    name = resource.resource_name
     if kind == ResourceType.TOPIC:
         problem = topic_name_problem(name)
         if problem is not None:

@@ -45,7 +45,8 @@ def describe_delegation_token(
 def _may_see(ctx: RequestContext, token: Token) -> bool:
     if ctx.services.authorizer is None or is_owner_or_renewer(token, ctx.principal):
         return True
-    name, tenant = token.token_id, ctx.tenant
+    name = token.token_id
+    tenant = ctx.tenant
     if tenant is not None:
         if tenant.own_principal(token.owner) is None:
             return False

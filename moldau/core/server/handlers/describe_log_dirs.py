@@ -61,7 +61,8 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
 
 
 def _replica(ctx: RequestContext, partition_log: PartitionLog) -> DescribeLogDirsPartition:
-    traffic, remote = ctx.services.load.traffic_of(partition_log), partition_log.remote
+    traffic = ctx.services.load.traffic_of(partition_log)
+    remote = partition_log.remote
     replica = DescribeLogDirsPartition(partition_log.partition, partition_log.size, traffic=traffic)
     if remote is not None:
         replica.remote_size = -1 if remote.manifest is None else remote.size

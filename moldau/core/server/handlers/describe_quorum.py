@@ -56,7 +56,8 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
     progress = quorum.raft.progress
     if progress is None:
         return PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
-    now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
+    now_ms = clock.monotonic_ms()
+    wall_ms = clock.wall_ms()
 
     def state(replica: QuorumReplicaState, *, named: bool) -> ReplicaState:
         """Describe one replica's progress. The leader itself is always caught up.

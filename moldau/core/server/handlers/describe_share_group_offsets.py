@@ -160,9 +160,11 @@ def _describe(
 def _fill_in(part: Part, state: summary.PartitionResult, end_offset: int | None) -> None:
     """Set a partition's start offset and lag, or its error, from the share coordinator's summary."""
     if state.error_code:
-        part.error_code, part.error_message = state.error_code, state.error_message
+        part.error_code = state.error_code
+        part.error_message = state.error_message
         return
-    part.start_offset, part.leader_epoch = state.start_offset, state.leader_epoch
+    part.start_offset = state.start_offset
+    part.leader_epoch = state.leader_epoch
     # Treat any negative value as unset, as the leader does. A client can store a very large negative value, and the lag
     # would then overflow.
     if end_offset is not None and min(state.start_offset, state.delivery_complete_count) >= 0:

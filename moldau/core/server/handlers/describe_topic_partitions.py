@@ -30,7 +30,8 @@ def describe_topic_partitions(
     ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int
 ) -> DescribeTopicPartitionsResponse:
     """Return one page of topics and partitions, starting at the request's cursor."""
-    image, cursor = ctx.image, request.cursor
+    image = ctx.image
+    cursor = request.cursor
     asked = {topic.name for topic in request.topics}
     # When paging through all topics, the cursor's topic may have been deleted. The page then starts at the next topic.
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):

@@ -191,7 +191,8 @@ class ListOffsetsQuery(NamedTuple):
         A leader with an empty local log searches there for the partition's records. The wait is short, because the
         object store may be down.
         """
-        partition, pending = self.ctx.replicas.get(topic, part.partition_index), self.pending
+        partition = self.ctx.replicas.get(topic, part.partition_index)
+        pending = self.pending
         remote = None if partition is None else partition.log.remote
         if remote is None or not remote.is_searching:
             pending.settled((answer, partial(self.answer, topic, part, answer)), ErrorCode.NONE)
@@ -209,7 +210,8 @@ class ListOffsetsQuery(NamedTuple):
 
     def _fill_in_uploaded(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
         """Set the result to the last uploaded offset, or to the first offset that awaits upload."""
-        remote, earliest = partition.log.remote, partition.log.earliest_offset
+        remote = partition.log.remote
+        earliest = partition.log.earliest_offset
         if remote is None:
             return
         end = max(remote.uploaded_offset, partition.log.start_offset)
@@ -230,7 +232,8 @@ class ListOffsetsQuery(NamedTuple):
 
     def _search_remote(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
         """Search remote storage by timestamp, and then the local log. Retry when a needed download arrives."""
-        remote, code = partition.log.remote, ErrorCode.NONE
+        remote = partition.log.remote
+        code = ErrorCode.NONE
         try:
             if remote is None or partition.closed:
                 raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -241,7 +244,8 @@ class ListOffsetsQuery(NamedTuple):
             if match is None:
                 self._search_local(partition, timestamp, answer)
             else:
-                answer.offset, answer.timestamp = match.offset, match.timestamp
+                answer.offset = match.offset
+                answer.timestamp = match.timestamp
                 answer.leader_epoch = _epoch(match.leader_epoch, self.version)
         except NotCached:
             if remote is not None and self.ctx.replicas.now_ms < self.pending.deadline_ms and not self.pending.done:

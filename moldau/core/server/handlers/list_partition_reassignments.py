@@ -42,7 +42,8 @@ def list_partition_reassignments(
             response.topics.append(OngoingTopicReassignment(name, parts))
     if not request.wants_balancer or ctx.tenant is not None:
         return response
-    balancer, planned = ctx.services.balancer, ctx.services.balancer.when_planned()
+    balancer = ctx.services.balancer
+    planned = ctx.services.balancer.when_planned()
 
     def with_status(_: bool) -> ListPartitionReassignmentsResponse:
         if not ctx.controller.writer.active:

@@ -99,7 +99,8 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
     """Append a request's only batch on the fast path. Any unusual case falls back to `_produce`."""
     replicas = ctx.services.replicas
     partitions = replicas.by_name.get(single.topic) if single.topic else replicas.by_id.get(single.key)
-    index, acks = single.index, single.acks
+    index = single.index
+    acks = single.acks
     partition = partitions[index] if partitions is not None and 0 <= index < len(partitions) else None
     if partition is None or partition.guarded or (acks != -1 and acks != 1) or replicas.refused:
         return _produce(ctx, single.whole(), version)

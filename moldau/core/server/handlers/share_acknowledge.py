@@ -26,7 +26,8 @@ def share_acknowledge(
 ) -> ShareAcknowledgeResponse | Pending[ShareAcknowledgeResponse]:
     """Apply a share consumer's acknowledgements, and respond once they are stored."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
-    sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
+    sessions = ctx.services.share.sessions
+    epoch = request.share_session_epoch
     if epoch == INITIAL_EPOCH:
         raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH)
     session = sessions.resume(group_id, member_id, epoch)

@@ -38,7 +38,8 @@ UNKNOWN_PARTITIONS_MAX = 1000
 def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -> Pending[ShareFetchResponse]:
     """Open or resume a share session, apply its acknowledgements, and start acquiring records."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
-    sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
+    sessions = ctx.services.share.sessions
+    epoch = request.share_session_epoch
     acknowledges = _acknowledges(request)
     fetches = request.max_bytes or request.min_bytes or request.max_records or request.max_wait_ms
     if (request.is_renew_ack and fetches) or (epoch == INITIAL_EPOCH and acknowledges):
@@ -46,7 +47,8 @@ def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -
     if epoch != INITIAL_EPOCH:
         session = sessions.resume(group_id, member_id, epoch)
     elif admits_share_session(ctx, group_id, member_id) and (opened := sessions.open(group_id, member_id, ctx)):
-        session, ctx.on_closed = opened, partial(sessions.disconnected, ctx)
+        session = opened
+        ctx.on_closed = partial(sessions.disconnected, ctx)
     else:
         return _limit_reached(ctx, request)
     _update_session(ctx, session, request)
@@ -85,7 +87,8 @@ def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFe
 
     If too many of the partitions do not exist, close the session and raise KafkaError.
     """
-    partitions, before = session.partitions, len(session.partitions)
+    partitions = session.partitions
+    before = len(session.partitions)
     for topic in request.topics:
         for part in topic.partitions:
             place = (topic.topic_id, part.partition_index)
@@ -135,7 +138,10 @@ class ShareFetch(Pending[ShareFetchResponse]):
 
     def start(self) -> None:
         """Acquire the available records of the session's partitions, or wait for records if there are none."""
-        ctx, session, request, wait_ms = self._ctx, self._session, self._request, self._request.max_wait_ms
+        ctx = self._ctx
+        session = self._session
+        request = self._request
+        wait_ms = self._request.max_wait_ms
         only_acknowledges = request.share_session_epoch == FINAL_EPOCH or request.is_renew_ack
         for place in () if only_acknowledges else session.partitions:
             partition = led_partition(ctx, place)
@@ -164,8 +170,10 @@ class ShareFetch(Pending[ShareFetchResponse]):
 
         `is_last_try` ignores the request's `min_bytes`.
         """
-        request, services = self._request, self._ctx.services
-        records_left, bytes_left = request.max_records, min(request.max_bytes, services.config.fetch_max_bytes)
+        request = self._request
+        services = self._ctx.services
+        records_left = request.max_records
+        bytes_left = min(request.max_bytes, services.config.fetch_max_bytes)
         if request.min_bytes > 1 and not is_last_try:
             available = sum(watched.available_bytes(bytes_left) for watched in self._watched.values())
             if available < min(request.min_bytes, bytes_left):
@@ -187,7 +195,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
                     continue
                 if acquired is not None:
                     part = self._part(place)
-                    part.error_code, (part.records, part.acquired_records) = 0, acquired
+                    part.error_code = 0
+                    part.records, part.acquired_records = acquired
                     for offsets in acquired[1]:
                         records_left -= offsets.last_offset - offsets.first_offset + 1
                     bytes_left -= len(acquired[0])
@@ -203,7 +212,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
         Without this check, a former leader could deliver records that consumers have already accepted at the new
         leader.
         """
-        services, partition = self._ctx.services, share_partition.partition
+        services = self._ctx.services
+        partition = share_partition.partition
         if self._timer is not None and led_partition(self._ctx, share_partition.key[1:]) is not partition:
             return False
         lease = services.replicas.lease
@@ -222,7 +232,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
 
     def _acknowledged(self, place: TopicIdPartition, outcome: Refusal) -> None:
         part = self._part(place)
-        part.acknowledge_error_code, part.acknowledge_error_message = outcome.code, outcome.message
+        part.acknowledge_error_code = outcome.code
+        part.acknowledge_error_message = outcome.message
         self._unconfirmed -= 1
         self._respond()
 
@@ -239,7 +250,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._is_fetching = False
         if self._timer is not None:
             self._timer.cancel()
-            self._timer, self._session.end_wait = None, do_nothing
+            self._timer = None
+            self._session.end_wait = do_nothing
             for share_partition in self._watched.values():
                 del share_partition.waiters[self]
 

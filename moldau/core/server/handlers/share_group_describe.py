@@ -59,7 +59,8 @@ def share_group_describe(
 
 
 def _member(ctx: RequestContext, group: ShareGroup, member_id: str) -> Member:
-    member, current = group.members[member_id], group.assignment_of(member_id)
+    member = group.members[member_id]
+    current = group.assignment_of(member_id)
     topics = named_partitions(ctx, partitions_of(current.assigned_partitions))
     return Member(
         member_id,

@@ -29,7 +29,8 @@ def share_group_heartbeat(
 ) -> ShareGroupHeartbeatResponse | Pending[ShareGroupHeartbeatResponse]:
     """Validate a share consumer's heartbeat and pass it to the group coordinator."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
-    epoch, topics = request.member_epoch, request.subscribed_topic_names
+    epoch = request.member_epoch
+    topics = request.subscribed_topic_names
     for is_invalid, message in (
         (not member_id.strip(), "MemberId can't be empty."),
         (not group_id.strip(), "GroupId can't be empty."),

@@ -69,7 +69,8 @@ def _commit(
 ) -> CoordinatorReply[list[ErrorCode]]:
     """Have the transaction coordinator add or verify the group's partition, then store the offsets."""
     transactions = ctx.services.admissions.coordinator
-    name, caller = request.transactional_id, ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+    name = request.transactional_id
+    caller = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
     partition = (OFFSETS_TOPIC, ctx.groups.partition_for(request.group_id))
     ask = OffsetCommitParams(
         group_id=request.group_id,

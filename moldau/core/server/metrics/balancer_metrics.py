@@ -25,7 +25,8 @@ def pieces(balancer: Balancer) -> Iterator[str]:
 
 def _samples(balancer: Balancer) -> dict[Metric, dict[str, int]]:
     """Return each balancer metric's values by label. A metric without labels uses the key ""."""
-    moves, state = balancer.moves, current_state(balancer)
+    moves = balancer.moves
+    state = current_state(balancer)
     # A disabled balancer plans only when its status is requested, so its plan may be stale.
     is_on = balancer.config.enabled
     findings = balancer.findings if is_on and balancer.findings else Findings()
@@ -45,7 +46,8 @@ def _samples(balancer: Balancer) -> dict[Metric, dict[str, int]]:
 
 def _running_bytes(balancer: Balancer) -> int:
     """Return the bytes that the running moves still have to copy."""
-    image, sizes = balancer.controller.latest, balancer.moves.sizes()
+    image = balancer.controller.latest
+    sizes = balancer.moves.sizes()
     return sum(
         sum(bytes_left(state, sizes.get((image.topics_by_name[topic].id, index), {})).values())
         for topic, index in balancer.moves.running

@@ -51,7 +51,8 @@ LINES_PER_PIECE = 100
 QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # the same quantiles that Kafka reports
 RUNNING, STOPPING = 3, 6  # values of Kafka's BrokerState
 
-FETCH, PRODUCE = 1, 0
+FETCH = 1
+PRODUCE = 0
 
 PartitionWithImage = tuple[Partition, PartitionImage]
 NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name may appear in the metrics
@@ -101,7 +102,8 @@ class MetricsExporter:
 
     def lost(self, partition: Partition) -> None:
         """Save a partition's counter values when this broker stops leading it. Totals must not decrease."""
-        gone, existing = self._gone, self._sources.services.controller.image.topics_by_id
+        gone = self._gone
+        existing = self._sources.services.controller.image.topics_by_id
         counts = {metric.name: read(partition) for metric, read in APPENDED}
         gone.totals.update(counts)
         gone.topics.setdefault(partition.topic_id, Counter()).update(counts)
@@ -161,7 +163,8 @@ class MetricsExporter:
     def _transactions(self) -> Iterator[str]:
         """Yield the metrics of the transaction coordinator and of overdue transactions."""
         services = self._sources.services
-        coordinator, now_ms = services.transactions, services.clock.monotonic_ms()
+        coordinator = services.transactions
+        now_ms = services.clock.monotonic_ms()
         yield from family(names.TRANSACTIONS, list(coordinator.counts().items()))
         yield names.TRANSACTION_ENDS.alone(coordinator.pending_marker_count)
         yield from self._late_transactions.pieces(services.replicas.all(), coordinator.config.timeout_max_ms, now_ms)
@@ -302,7 +305,8 @@ class MetricsExporter:
         hidden: Collection[str],
     ) -> Iterator[str]:
         """Yield one counter of appends for each topic, including the partitions that this broker led earlier."""
-        gone, name = self._gone, metric.name
+        gone = self._gone
+        name = metric.name
         total = gone.totals[name]
         if metric in (names.PRODUCES, names.FAILED_PRODUCES):
             total += sum(self._sources.services.replicas.failures.values())

@@ -54,7 +54,8 @@ class GroupMetrics:
         """Yield the consumer group metrics, asking other leaders for end offsets to compute the lag."""
         classic = [group for shard in self._shards for group in shard.groups.values()]
         consumers = [group for shard in self._shards for group in shard.consumers.by_id.values()]
-        states, newer = Counter(group.state for group in classic), Counter(group.state for group in consumers)
+        states = Counter(group.state for group in classic)
+        newer = Counter(group.state for group in consumers)
         yield names.GROUPS.alone(len(classic))
         for metric, state in STATES:
             yield metric.alone(states[state])

@@ -19,7 +19,8 @@ class LateTransactions:
 
     def pieces(self, led: Iterable[Partition], timeout_max_ms: int, now_ms: int) -> Iterator[str]:
         """Yield the metric that counts partitions with an overdue transaction. `now_ms` is monotonic."""
-        watches, count = {}, 0
+        watches = {}
+        count = 0
         for batch in batched(led, PARTITIONS_PER_PIECE):
             for partition in batch:
                 # Skip mirrored partitions. Only the source can end their transactions, so these stay open for as long

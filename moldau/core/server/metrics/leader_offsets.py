@@ -47,7 +47,9 @@ BYTES_MAX = 4 << 20  # the most that one scrape fetches; each timestamp lookup r
 # How long a Fetch waits for a record in remote storage. Do not lower this value: the leader extends any shorter wait to
 # one second.
 DOWNLOAD_WAIT_MS = 100
-LATEST, EARLIEST, CONSUMER = -1, -2, -1
+LATEST = -1
+EARLIEST = -2
+CONSUMER = -1
 
 _AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
 
@@ -125,7 +127,8 @@ class LeaderOffsets:
         timestamps: dict[tuple[MetricsPartition, int], int] = {}
         waiting = deque(positions)
         silent = {NO_LEADER}  # unresponsive leaders are not asked again
-        deadline_ms, bytes_left = self._clock.monotonic_ms() + TIMEOUT_MS, BYTES_MAX
+        deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
+        bytes_left = BYTES_MAX
 
         def look_up_next() -> None:
             """Send one Fetch, so that at most one batch is in memory."""

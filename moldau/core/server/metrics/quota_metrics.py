@@ -39,7 +39,8 @@ class QuotaMetrics:
             resource = RESOURCES.get(key)
             if resource is None:
                 continue
-            rate, held_ms = meter.rate(self._now_ms), meter.held_ms(self._now_ms)
+            rate = meter.rate(self._now_ms)
+            held_ms = meter.held_ms(self._now_ms)
             if not (rate or held_ms):
                 continue
             if len(throttles) >= self._series_max:

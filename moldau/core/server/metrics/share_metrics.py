@@ -139,7 +139,8 @@ class ShareMetrics:
 
     def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
         """Add values to `selected`, up to the series limit. Skip the groups and topics that may not be exported."""
-        topics, sees = self.services.controller.image.topics_by_id, self.sees
+        topics = self.services.controller.image.topics_by_id
+        sees = self.sees
         for batch in batched(values, LINES_PER_PIECE):
             for (group_id, topic_id, index), value in batch:
                 topic = topics.get(topic_id)

@@ -78,7 +78,8 @@ class TenantMetrics:
 
     def pieces(self) -> Iterator[str]:
         """Yield the metrics of the visible tenants as Prometheus text."""
-        limiter, tenants = self._services.tenant_limits, self._services.controller.image.tenants
+        limiter = self._services.tenant_limits
+        tenants = self._services.controller.image.tenants
         samples: list[_Sample] = []
         if limiter is not None and tenants:
             local = limiter.local_usage()

@@ -106,7 +106,8 @@ class MonitoringEndpoints:
 
     def _sees(self, kind: AclResourceType, name: str) -> bool:
         """Return whether `moldau.metrics.principal` may see a name. Warn of the first hidden topic or group."""
-        authorizer, principal = self._services.authorizer, self._services.config.metrics_principal
+        authorizer = self._services.authorizer
+        principal = self._services.config.metrics_principal
         if authorizer is None or NameVisibility(authorizer, principal, "").sees(kind, name):
             return True
         if kind != AclResourceType.CLUSTER and not self._has_hidden_names:

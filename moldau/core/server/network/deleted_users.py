@@ -51,7 +51,8 @@ def _may_be_a_node(ctx: RequestContext) -> bool:
     The connection must be on a listener used between nodes. In addition, its user must have CLUSTER_ACTION, or be this
     node's own login user.
     """
-    logins, authorizer = ctx.services.logins, ctx.services.authorizer
+    logins = ctx.services.logins
+    authorizer = ctx.services.authorizer
     node_principal = None if logins is None else logins.node_principals.get(ctx.listener_name)
     if node_principal is None or (len(ctx.image.brokers) < 2 and not ctx.on_controller_listener):
         return False

@@ -89,9 +89,14 @@ class RepeatedProduce(DelayedSingleProduce):
         self.request_number = -1  # the node's request count right after the last request handled here
         self._writer: DirectoryWriter  # the writer for the partition of the last request
         services = ctx.services
-        self._ctx, self._responses, self._mute = ctx, responses, mute
-        self._endpoint, self._handle = endpoint, endpoint.handle
-        self._authorizer, self._principal, self._client_id = services.authorizer, ctx.principal, ctx.client_id
+        self._ctx = ctx
+        self._responses = responses
+        self._mute = mute
+        self._endpoint = endpoint
+        self._handle = endpoint.handle
+        self._authorizer = services.authorizer
+        self._principal = ctx.principal
+        self._client_id = ctx.client_id
         self._request = request.without_records()
         self._layout = repeated_layout(header, request, endpoint.version)
         self._frame_max = services.config.socket_request_max_bytes
@@ -108,7 +113,8 @@ class RepeatedProduce(DelayedSingleProduce):
 
         The range must hold exactly one request, with its size prefix. The response queue must be empty.
         """
-        ctx, endpoint = self._ctx, self._endpoint
+        ctx = self._ctx
+        endpoint = self._endpoint
         account = ctx.account
         # Measure the handling time that is charged to the tenant. An estimate would be too high, because estimates come
         # from the slower general path.
@@ -144,7 +150,9 @@ class RepeatedProduce(DelayedSingleProduce):
         ):
             self.outdated = True
             return False
-        replicas, shared, quotas = services.replicas, endpoint.shared, services.quotas
+        replicas = services.replicas
+        shared = endpoint.shared
+        quotas = services.quotas
         if partition.guarded or replicas.refused or shared.sampling or (quotas is not None and quotas.timing):
             return False
         records = view[at:stop]

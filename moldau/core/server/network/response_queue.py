@@ -120,7 +120,8 @@ class ResponseQueue:
     def close(self) -> None:
         """Discard all queued responses: release the files of complete responses, and abandon the others."""
         self.closed = True
-        queue, self.queue = self.queue, deque()
+        queue = self.queue
+        self.queue = deque()
         for answer, correlation, endpoint in queue:
             if endpoint is None:
                 release_slices(answer)

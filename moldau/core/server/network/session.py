@@ -199,7 +199,8 @@ class ClientSession(asyncio.BufferedProtocol):
             if partial is not None:
                 self._receive_more(partial, size)
                 return
-            connections, repeated = self._connections, self._repeated
+            connections = self._connections
+            repeated = self._repeated
             if repeated is not None and not self._responses.queue:
                 if repeated.request_number == connections.requests:
                     taken = repeated.take_and_write(connections.pool.shared_view, size, self._table)
@@ -233,7 +234,9 @@ class ClientSession(asyncio.BufferedProtocol):
     def _receive(self, view: memoryview, end: int) -> None:
         """Handle the complete frames in `view` and buffer a trailing partial one."""
         at = 0
-        connections, responses, outbox = self._connections, self._responses, self._outbox
+        connections = self._connections
+        responses = self._responses
+        outbox = self._outbox
         self.last_active_ms = connections.now_ms
         frame_max = connections.pool.frame_max
         account = self._ctx.account
@@ -335,7 +338,8 @@ class ClientSession(asyncio.BufferedProtocol):
             request = endpoint.decode(view, body, end)[0]
             # Skip `account.begin`, because it has no limit to check for this request.
             if key != PRODUCE and account.request_time.limit is None:
-                account.weight, wait_ms = 1, 0
+                account.weight = 1
+                wait_ms = 0
             else:
                 wait_ms = account.begin(key, end - start)
             if key == FETCH and account.fetched.limit is not None:
@@ -385,7 +389,8 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def _resolve(self, key: int, version: int) -> ApiEndpoint | None:
         """Find an endpoint at its first use. Building it can take milliseconds, so a tenant pauses afterwards."""
-        began_ns, account = perf_counter_ns(), self._ctx.account
+        began_ns = perf_counter_ns()
+        account = self._ctx.account
         endpoint = self._table.resolve(key, version)
         if account is not None and account.pacer is not None:
             account.pacer.charge(perf_counter_ns() - began_ns)
@@ -495,7 +500,8 @@ class ClientSession(asyncio.BufferedProtocol):
         if self.login.certificate_has_expired:
             return "its client certificate has expired"
         config = self._connections.services.config
-        stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
+        stall_ms = config.frame_stall_timeout_ms
+        idle_ms = config.connections_max_idle_ms
         progress = self._outbox.progress
         if progress != self._last_progress:
             self._last_progress = progress

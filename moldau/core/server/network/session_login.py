@@ -50,7 +50,9 @@ class SessionLogin:
         Return None if the principal has no tenant.
         """
         ctx = self._ctx
-        tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
+        tenant = ctx.tenant
+        table_of = ctx.services.tenant_table
+        authorizer = ctx.services.authorizer
         if tenant is None:
             # While a controller starts, its authorizer uses all metadata on disk, including records that may be
             # uncommitted. The authorizer may therefore know a tenant that this node has not loaded yet.
@@ -83,7 +85,8 @@ class SessionLogin:
 
     def tenant_problem(self) -> str:
         """Return why the connection must close after a change of tenants, or an empty string."""
-        authentication, tenant = self._ctx.authentication, self._ctx.tenant
+        authentication = self._ctx.authentication
+        tenant = self._ctx.tenant
         if authentication is not None and not authentication.authenticated:
             return ""
         # With a different tenant, the same topic and group names would now refer to other resources.

@@ -103,7 +103,9 @@ class TlsListener:
             ends_at = min(certificate.ends_at for certificate in x509.in_pem(own))
         except (ConfigError, ValueError) as error:
             raise ConfigError(f"listener {self.name}: {error}") from None
-        self.settings, self.context, self.ends_at = settings, context, ends_at
+        self.settings = settings
+        self.context = context
+        self.ends_at = ends_at
 
     def reload(self, *, changed_only: bool) -> None:
         if changed_only and self._seen == _file_fingerprints(self.settings):

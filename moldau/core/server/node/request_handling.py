@@ -54,8 +54,10 @@ class RequestHandling:
         stored: MetadataImage | None,
     ) -> None:
         """Build the table of request handlers, and the services that the handlers use."""
-        configs, config = env.configs, env.configs.broker
-        groups, transactions = coordinators.groups, coordinators.transactions
+        configs = env.configs
+        config = env.configs.broker
+        groups = coordinators.groups
+        transactions = coordinators.transactions
         self._config = config
         self._member = member
         self._stored = stored

@@ -111,7 +111,8 @@ class NodeStorage:
 
         After a restore or a quorum recovery, these directories may hold the only copy of the data.
         """
-        image, node_id = self._controller.image, self._env.configs.broker.node_id
+        image = self._controller.image
+        node_id = self._env.configs.broker.node_id
 
         def is_assigned(stored: PartitionLog) -> bool:
             partition = image.partition(stored.topic, stored.partition)

@@ -41,7 +41,8 @@ def fence_crashed_broker(settings: Mapping[str, str], note: str) -> None:
 
 async def _send_fence_request(settings: Mapping[str, str], note: str) -> None:
     """Send a heartbeat in a crashed broker's name that asks the controller to fence it."""
-    configs, loop = parse_node_config(settings), asyncio.get_running_loop()
+    configs = parse_node_config(settings)
+    loop = asyncio.get_running_loop()
     node_id = configs.broker.node_id
     epoch, *place = json.loads(note)
     links = NetworkClient(loop, f"node-{node_id}", inter_node_logins(configs.given, configs.broker, configs.cluster))

@@ -199,7 +199,8 @@ async def _started(broker: BrokerServer, stop: asyncio.Event) -> bool:
 
     Raise StorageError if the node fails during that wait.
     """
-    starting, stopped = asyncio.ensure_future(broker.start()), asyncio.ensure_future(stop.wait())
+    starting = asyncio.ensure_future(broker.start())
+    stopped = asyncio.ensure_future(stop.wait())
     failed = asyncio.ensure_future(broker.failed.wait())
     await asyncio.wait([starting, stopped, failed], return_when=asyncio.FIRST_COMPLETED)
     while not starting.done() and not broker.joining:

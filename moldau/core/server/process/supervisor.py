@@ -124,7 +124,9 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
     systemd = notifier()
     children = [_BrokerProcess(broker) for broker in brokers]
     stopping = first_signalled = announced = False
-    status, alive_due, last_due = 0, 0.0, 0.0
+    status = 0
+    alive_due = 0.0
+    last_due = 0.0
     while not stopping or any(child.pid for child in children):
         now = time.monotonic()
         for child in children:
@@ -145,7 +147,8 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
             _send_signal(children[:1], signal.SIGTERM)
         received = _next_signal(watched)
         if received in stops and not stopping:
-            stopping, last_due = True, now + STOP_OTHERS_TIMEOUT_S
+            stopping = True
+            last_due = now + STOP_OTHERS_TIMEOUT_S
             _send_signal(children[1:], signal.SIGTERM)
             systemd.send(STOPPING, "STATUS=stopping")
         elif received == signal.SIGHUP and not stopping:
@@ -156,7 +159,9 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
             if stopping:
                 status = status or code
             elif not child.was_ready:  # the broker could not start, and has already printed why
-                stopping, first_signalled, status = True, True, code or 1
+                stopping = True
+                first_signalled = True
+                status = code or 1
                 _send_signal(children, signal.SIGTERM)
             else:
                 log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)

@@ -77,7 +77,9 @@ class MutationQuota:
 
     def admit(self, partitions: int) -> Refusal | None:
         """Charge the quota for creating or deleting partitions. Return an error if the request is rejected."""
-        bucket, rate, now_ms = self._bucket, self._rate, self._now_ms
+        bucket = self._bucket
+        rate = self._rate
+        now_ms = self._now_ms
         if bucket is None:
             return None
         if self._strict and bucket.overdrawn(rate, now_ms):
@@ -142,10 +144,12 @@ class ClientMeters:
         A record's acquisition lock could expire while the client is throttled. So a throttled request acquires no
         records. For the same reason, a request that only acknowledges records or renews locks is never throttled.
         """
-        metered, readable = self._find(FETCH), self._quotas.max_fetch_bytes(self.quota_identity)
+        metered = self._find(FETCH)
+        readable = self._quotas.max_fetch_bytes(self.quota_identity)
         if metered is None or readable is None or request.max_bytes <= 0 or request.max_records <= 0:
             return 0
-        (limit, meter), now_ms = metered, self._clock.monotonic_ms()
+        limit, meter = metered
+        now_ms = self._clock.monotonic_ms()
         wait_ms = meter.wait_ms(limit, now_ms)
         if wait_ms:
             meter.held(wait_ms, now_ms)
@@ -304,7 +308,9 @@ class ClientQuotaManager:
         """
         tenant = tenant_of_principal(self.tenants(), f"User:{user}")
         any_user = None if tenant is None else tenant.stored_user(ANY_USER)
-        both, one_user, one_client = (user, client_id), (user, None), (any_user, client_id)
+        both = (user, client_id)
+        one_user = (user, None)
+        one_client = (any_user, client_id)
 
         def of_user(name: str | None) -> list[QuotaLevel]:
             """Return a user's quota entities, most specific first. Each is paired with the key of its usage meter."""

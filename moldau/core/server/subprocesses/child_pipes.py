@@ -57,7 +57,8 @@ class ChildPipes(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         *ends, rest = data.split(b"\n")
         for end in ends:
-            line, self._partial = b"".join([*self._partial, end]), []
+            line = b"".join([*self._partial, end])
+            self._partial = []
             self._on_line(self, line)
         if rest:
             self._partial.append(rest)

@@ -36,7 +36,8 @@ def main() -> None:
 
 def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
     """Run the cleaner jobs in order and write their reports. Raise BrokenPipeError if the broker is gone."""
-    files, clock = OsFiles(), SystemClock()
+    files = OsFiles()
+    clock = SystemClock()
     for line in jobs:
         try:
             job = decode_job(line)

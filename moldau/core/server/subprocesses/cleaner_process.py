@@ -72,7 +72,8 @@ class CleanerProcess:
             self._starting = None
         self.started += 1
         self._process = process
-        job, self._first_job = self._first_job, None
+        job = self._first_job
+        self._first_job = None
         if job is None:
             self._kill()  # `stop` was called while the process was starting
         else:
@@ -113,7 +114,8 @@ class CleanerProcess:
         if self._idle is not None:
             self._idle.cancel()
             self._idle = None
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             self._ending.add(process)
             process.popen.kill()

@@ -16,7 +16,8 @@ from moldau.core.config.broker_config import WILDCARDS, BrokerConfig, ListenerAd
 
 log = logging.getLogger("moldau.server")
 
-RESTART_DELAY_S, RESTART_DELAY_MAX_S = 1.0, 60.0
+RESTART_DELAY_S = 1.0
+RESTART_DELAY_MAX_S = 60.0
 # Exit codes after which a restart would not help. The console has printed the cause.
 FATAL_EXIT_CODES = frozenset({1, 2})
 

@@ -88,7 +88,8 @@ def main() -> None:
     if writes:
         os.nice(NICE)
     keep_freed_memory()
-    worker, decoder = Worker(writes=writes), msgspec.json.Decoder(Request)
+    worker = Worker(writes=writes)
+    decoder = msgspec.json.Decoder(Request)
     for line in sys.stdin.buffer:
         request = decoder.decode(line)
         if request.config is not None:

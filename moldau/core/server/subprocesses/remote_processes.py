@@ -101,7 +101,8 @@ class _Child:
                 process.end()
             self._fail_all(f"the process for remote storage cannot be started: {error}")
             return
-        self._starting, self._process = None, process
+        self._starting = None
+        self._process = process
         process.send(line_of(Request(config=self._config)))
         self._send_jobs()
         self._stop_when_idle()
@@ -136,7 +137,8 @@ class _Child:
             self._fail_all("the process for remote storage has exited")
 
     def _fail_all(self, why: str) -> None:
-        jobs, self._jobs = self._jobs, {}
+        jobs = self._jobs
+        self._jobs = {}
         self._unsent.clear()
         for _, done in jobs.values():
             self._loop.call_soon(done, None, RemoteError(why))
@@ -156,6 +158,7 @@ class _Child:
     def _stop(self) -> None:
         if self._idle is not None:
             self._idle.cancel()
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             process.end()

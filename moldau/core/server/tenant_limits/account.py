@@ -150,7 +150,8 @@ class TenantAccount:
     def set_tenant(self, tenant: Tenant) -> None:
         """Apply the tenant's current limits."""
         self.tenant = tenant
-        limits, now_ms = tenant.limits, self._clock.monotonic_ms()
+        limits = tenant.limits
+        now_ms = self._clock.monotonic_ms()
         percentage = limits.request_percentage
         self.produced.set_limit(limits.produce_bytes_per_second, now_ms)
         self.fetched.set_limit(limits.fetch_bytes_per_second, now_ms)
@@ -161,8 +162,10 @@ class TenantAccount:
 
     def measured(self, held: Holdings, now_ms: int) -> bool:
         """Update `usage` and its rates from a new measurement, and return whether it has changed."""
-        before, elapsed_s = self.usage, max(1, now_ms - self._measured_ms) / 1000
-        self._held, self._measured_ms = held, now_ms
+        before = self.usage
+        elapsed_s = max(1, now_ms - self._measured_ms) / 1000
+        self._held = held
+        self._measured_ms = now_ms
         self._new_groups.clear()
         self._new_transactional_ids.clear()
         self._producer_ids.expire(now_ms)
@@ -173,7 +176,8 @@ class TenantAccount:
         if usage == before and not had_traffic:
             return False
         # Smooth each rate: average its previous value with the rate during the last interval.
-        produced, fetched = usage.bytes_in - before.bytes_in, usage.bytes_out - before.bytes_out
+        produced = usage.bytes_in - before.bytes_in
+        fetched = usage.bytes_out - before.bytes_out
         usage.produce_bytes_per_second = int((before.produce_bytes_per_second + produced / elapsed_s) / 2)
         usage.fetch_bytes_per_second = int((before.fetch_bytes_per_second + fetched / elapsed_s) / 2)
         percentage = (usage.request_time_ns - before.request_time_ns) / NS_PER_PERCENT / elapsed_s
@@ -183,7 +187,8 @@ class TenantAccount:
 
     def current_usage(self) -> TenantUsage:
         """Return the tenant's usage on this broker. Storage and rates are from the last measurement."""
-        held, measured = self._held, self.usage
+        held = self._held
+        measured = self.usage
         return TenantUsage(
             partitions=held.partitions,
             storage_bytes=held.storage_bytes,
@@ -219,7 +224,8 @@ class TenantAccount:
 
     def begin(self, key: int, size: int) -> int:
         """Count a request of `size` bytes before it is handled, and return the throttle time that is already due."""
-        time, self.weight = self.request_time, 1
+        time = self.request_time
+        self.weight = 1
         wait_ms = 0 if time.used <= time.free_until else self.throttle(time, MAX_REQUEST)
         if key != PRODUCE:
             return wait_ms
@@ -372,7 +378,8 @@ class TenantAccount:
 
     def connection_problem(self) -> str | None:
         """Return an error message if the tenant has reached its connection limit, and None otherwise."""
-        limit, used = self.tenant.limits.connections, self.connections + self._others.connections
+        limit = self.tenant.limits.connections
+        used = self.connections + self._others.connections
         if limit is None or used < limit:
             return None
         detail = f"it has {used} connections. Close clients, or ask for a higher limit"
@@ -380,7 +387,8 @@ class TenantAccount:
 
     def add_group(self, group_id: str) -> str | None:
         """Count a new group against the tenant's limit. Return an error message if the limit is reached."""
-        limit, used = self.tenant.limits.groups, self._held.groups + len(self._new_groups) + self._others.groups
+        limit = self.tenant.limits.groups
+        used = self._held.groups + len(self._new_groups) + self._others.groups
         if limit is not None and used >= limit and group_id not in self._new_groups:
             detail = f"it has {used} groups. Delete groups, or ask for a higher limit"
             return self.rejected(LimitReached(self.tenant.name, MAX_GROUPS, limit, detail))
@@ -394,7 +402,8 @@ class TenantAccount:
         """
         if transactional_id in self._new_transactional_ids:
             return None
-        limit, others = self.tenant.limits.producer_ids, self._others
+        limit = self.tenant.limits.producer_ids
+        others = self._others
         issued = self._issued_ids() + others.issued_producer_ids
         used = max(issued, self._producer_ids.writing, others.writing_producer_ids)
         if limit is not None and used >= limit:
@@ -436,11 +445,13 @@ class TenantAccount:
 
         Such partitions are not counted, because producers must be able to continue while the object store is down.
         """
-        limit, unsized = self.tenant.limits.remote_storage_bytes, self._held.unsized_partitions
+        limit = self.tenant.limits.remote_storage_bytes
+        unsized = self._held.unsized_partitions
         if limit is None or not unsized:
             if self._has_warned_of_unsized and limit is not None:
                 log.info("tenant %s: %s counts this broker's partitions again", self.tenant.name, MAX_REMOTE_STORAGE)
-            self._unsized_since_ms, self._has_warned_of_unsized = None, False
+            self._unsized_since_ms = None
+            self._has_warned_of_unsized = False
         elif self._unsized_since_ms is None:
             self._unsized_since_ms = now_ms
         elif not self._has_warned_of_unsized and now_ms - self._unsized_since_ms >= UNSIZED_GRACE_MS:

@@ -90,7 +90,8 @@ class UsageExchange:
         for peer in self._peers.values():
             kept = {key: usage for key, usage in peer.usage.items() if is_current(key)}
             if len(kept) < len(peer.usage):
-                peer.usage, peer.cursor = kept, ""
+                peer.usage = kept
+                peer.cursor = ""
 
     # -- responding
 
@@ -159,16 +160,21 @@ class UsageExchange:
         continues = incarnation == peer.incarnation
         if not continues:
             self._forget(peer)
-        peer.cursor, peer.incarnation = result.resource_name, incarnation
+        peer.cursor = result.resource_name
+        peer.incarnation = incarnation
         for key, usage in reported.items():
             old = peer.usage.get(key, _NOTHING) if continues else usage
             peer.usage[key] = usage
-            produced, fetched = usage.bytes_in - old.bytes_in, usage.bytes_out - old.bytes_out
+            produced = usage.bytes_in - old.bytes_in
+            fetched = usage.bytes_out - old.bytes_out
             self._learned(key, (produced, fetched, usage.request_time_ns - old.request_time_ns))
         return None
 
     def _forget(self, peer: _Peer) -> None:
         """Drop all usage that one broker has reported, and signal the change for each affected tenant."""
-        keys, peer.usage, peer.cursor, peer.incarnation = peer.usage, {}, "", ""
+        keys = peer.usage
+        peer.usage = {}
+        peer.cursor = ""
+        peer.incarnation = ""
         for key in keys:
             self._learned(key, (0, 0, 0))

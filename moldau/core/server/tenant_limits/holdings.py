@@ -65,7 +65,8 @@ def _remote_size(partition: Partition) -> int:
 
     Segments whose records are all deleted do not count. The manifest still lists such segments until its next update.
     """
-    log, remote = partition.log, partition.log.remote
+    log = partition.log
+    remote = partition.log.remote
     if partition.closed or remote is None or remote.manifest is None:
         return 0
     deleted = takewhile(lambda segment: segment.end_offset <= log.earliest_offset, remote.manifest.segments)
@@ -110,7 +111,8 @@ class HoldingsMeter:
 
     def storage(self, image: MetadataImage, tenant: str) -> tuple[int, int]:
         """Return one tenant's stored bytes on this broker, and its highest replication factor."""
-        total, highest = 0, 1
+        total = 0
+        highest = 1
         for partition, factor in self._led(image, tenant):
             size = self._size(partition, factor)
             highest = max(highest, factor)
@@ -141,7 +143,8 @@ class HoldingsMeter:
 
     def _topics_by_tenant(self, image: MetadataImage) -> dict[str, list[str]]:
         if self._indexed[0] is not image.topics_by_name or self._indexed[1] is not image.tenants:
-            self._indexed, self._topics = (image.topics_by_name, image.tenants), {}
+            self._indexed = (image.topics_by_name, image.tenants)
+            self._topics = {}
             for name in image.topics_by_name:
                 owner = owner_of(image.tenants, name)
                 if owner is not None:

@@ -57,7 +57,8 @@ class TenantLimiter:
 
     def cluster_usage(self, name: str) -> TenantUsage:
         """Return a tenant's usage in the whole cluster. For other brokers, their last reports are used."""
-        tenant, account = self._image().tenants.get(name), self._accounts.get(name)
+        tenant = self._image().tenants.get(name)
+        account = self._accounts.get(name)
         others = [] if tenant is None else self.exchange.others(key_of(tenant))
         return total_usage(others if account is None else [account.current_usage(), *others])
 

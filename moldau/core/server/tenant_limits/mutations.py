@@ -35,7 +35,10 @@ class TenantMutationQuota(MutationQuota):
 
         Return an error if the request is rejected.
         """
-        account, bucket, rate, now_ms = self._account, self._bucket, self._rate, self._now_ms
+        account = self._account
+        bucket = self._bucket
+        rate = self._rate
+        now_ms = self._now_ms
         assert bucket is not None
         ahead_ms = bucket.wait_ms(rate, now_ms)
         if ahead_ms > (0 if self._strict else account.config.throttle_max_ms):

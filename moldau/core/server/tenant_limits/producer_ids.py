@@ -47,5 +47,6 @@ class RecentProducerIds:
         """Start a new window when it is due, and forget the ids that were unused for a whole window."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._window_ms
-            self._earlier, self.current = self.current, set()
+            self._earlier = self.current
+            self.current = set()
             self._issued = [self._issued[1], 0]

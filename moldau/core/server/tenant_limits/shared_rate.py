@@ -59,8 +59,10 @@ class SharedRate:
 
     def _settle(self, limit: int, elsewhere: int, now_ms: int) -> None:
         """Refill both token buckets. Then charge the new local usage, and the other brokers' usage (`elsewhere`)."""
-        local, self._settled = self.used - self._settled, self.used
-        elapsed_s, self._at_ms = (now_ms - self._at_ms) / 1000, now_ms
+        local = self.used - self._settled
+        self._settled = self.used
+        elapsed_s = (now_ms - self._at_ms) / 1000
+        self._at_ms = now_ms
         burst_s = self._burst_ms / 1000
         # Cap the tokens at the burst size first, and then charge. Otherwise the tokens from a long idle period would
         # allow a burst of any size.

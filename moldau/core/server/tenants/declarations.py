@@ -199,7 +199,8 @@ def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: i
 
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
     """Wrap an endpoint's handler to add and remove the tenant's prefix. A forbidden API is rejected instead."""
-    api, handler = endpoint.api, endpoint.handle
+    api = endpoint.api
+    handler = endpoint.handle
     mapping = declared().get(api.key)
     if mapping is None or mapping.rejected or mapping.undeclared:
         endpoint.handle = partial(_not_for_tenants, api)
@@ -224,7 +225,10 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
     """Wrap a handler to add the tenant's prefix to the names in requests, and remove the prefix in responses."""
-    api, response, inside, outside = mapping.api, mapping.api.response, mapping.inside, mapping.outside
+    api = mapping.api
+    response = mapping.api.response
+    inside = mapping.inside
+    outside = mapping.outside
     inward, outward = mappers(api.key, version)
     if not (inward or outward or inside or outside):
         return handler

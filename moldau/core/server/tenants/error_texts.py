@@ -57,7 +57,8 @@ class ErrorTexts:
 
         The tenant's prefix is removed, a shared topic gets the tenant's alias for it, and other topics are hidden.
         """
-        word, tenant = match[0], self._tenant
+        word = match[0]
+        tenant = self._tenant
         if word == tenant.name + USER_SEPARATOR:
             return ""
         if word == tenant.prefix and not match.string[match.end() : match.end() + 1].strip():

@@ -21,7 +21,8 @@ from moldau.core.server.tenants.view import TenantView
 
 def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
     """Install a fast path that adds the tenant's prefix to `group_id`. The request must contain no other names."""
-    general, prefix = endpoint.handle, view.tenant.prefix
+    general = endpoint.handle
+    prefix = view.tenant.prefix
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         """Add the tenant's prefix to the group id and handle the request. Unusual ids take the general path."""
@@ -43,9 +44,12 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     assert topic is not None
     if not any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
         return
-    general, response, has_group = endpoint.handle, endpoint.api.response, "group_id" in fields
+    general = endpoint.handle
+    response = endpoint.api.response
+    has_group = "group_id" in fields
     # `shares` cannot become stale, because the endpoint is replaced when the shared topics change.
-    prefix, shares = view.tenant.prefix, view.tenant.shares
+    prefix = view.tenant.prefix
+    shares = view.tenant.shares
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         """Handle a request with the tenant's prefix added to its names. Unusual requests take the general path."""

@@ -67,7 +67,8 @@ def message_mapper(
     names: dict[str, Any] = {"Message": message}
     steps = ""
     for field in fields:
-        item, path = field.item or field, above + field.name
+        item = field.item or field
+        path = above + field.name
         convert: Callable[..., Any] | None = None
         if not field.versions.covers(version):
             continue

@@ -44,7 +44,8 @@ class TenantDispatchTable(DispatchTable):
         If its shared topics changed, drop the endpoints and fetch sessions, because they hold outdated name mappings.
         """
         view = self.view
-        before, view.tenant = view.tenant, tenant
+        before = view.tenant
+        view.tenant = tenant
         if tenant.shares != before.shares:
             view.former_aliases = before.aliases
             self.ready.clear()

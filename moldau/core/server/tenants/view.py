@@ -46,7 +46,8 @@ class TenantView:
 
     def topics(self) -> list[str]:
         """Return the stored names of the topics that the tenant can see, with shared topics last."""
-        image, tenant = self.services.controller.image, self.tenant
+        image = self.services.controller.image
+        tenant = self.tenant
         owned = self._sorted.owned_by(image, tenant)
         if not tenant.shares:
             return owned

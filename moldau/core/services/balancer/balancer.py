@@ -91,8 +91,10 @@ class Balancer:
             self._change_role()
         if not self.is_active:
             return
-        config, self.config = self.config, self._current_config()
-        states, self.states = self.states, {broker.id: self._state_of(broker) for broker in brokers}
+        config = self.config
+        self.config = self._current_config()
+        states = self.states
+        self.states = {broker.id: self._state_of(broker) for broker in brokers}
         if states != self.states or (config is not self.config and config != self.config):
             self._drop_plan()
         self._note_unreported(now_ms)
@@ -159,7 +161,8 @@ class Balancer:
         self.moves.planned.clear()
 
     def _release_waiting(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for result in waiting:
             result.complete(True)
 
@@ -167,7 +170,8 @@ class Balancer:
 
     def _begin_plan(self, now_ms: int) -> None:
         """Start a planning run once all running brokers have reported their load."""
-        controller, image = self.controller, self.controller.latest
+        controller = self.controller
+        image = self.controller.latest
         if unreported := self._unreported_since:
             if now_ms >= min(unreported.values()) + REPORT_WAIT_MS:
                 names = some_of([str(id) for id in unreported])
@@ -178,7 +182,8 @@ class Balancer:
             id: report for id, broker in image.brokers.items() if (report := controller.membership.loads.of(broker))
         }
         factors = {name: topic.replication_factor for name, topic in controller.settings.internal_topics.items()}
-        side_by_side, wall_ms = controller.settings.side_by_side, self._env.clock.wall_ms()
+        side_by_side = controller.settings.side_by_side
+        wall_ms = self._env.clock.wall_ms()
         survey = Survey(image, self.config, self.states, reports, factors, side_by_side, wall_ms)
         self._scan(self._generation, survey, survey.scan())
 
@@ -211,7 +216,8 @@ class Balancer:
             self.moves.planned.clear()
             self._finish(Findings(problems=(f"planning has failed: {failure}",)))
             return
-        result, pause = msgspec.msgpack.decode(encoded, type=prepared(PlanResult)), survey.pause()
+        result = msgspec.msgpack.decode(encoded, type=prepared(PlanResult))
+        pause = survey.pause()
         problems = [*survey.problems(), *result.plan.impossible, *result.plan.warnings]
         if stalled := [f"{topic}-{index}" for topic, index in self.moves.stalled()]:
             problems.append(
@@ -228,7 +234,8 @@ class Balancer:
 
     def _finish(self, findings: Findings) -> None:
         """Publish the outcome of a planning run, log new problems, and wake the callers that wait for it."""
-        before, self.findings = self.findings or Findings(), findings
+        before = self.findings or Findings()
+        self.findings = findings
         if self.config.enabled:
             if findings.pause not in (None, before.pause):
                 log.warning("the balancer is paused: %s", findings.pause)

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
 
 REPLICAS_PER_TICK = 200
-PERIOD_MS, PERIOD_ALONE_MS = 5000, 60_000
+PERIOD_MS = 5000
+PERIOD_ALONE_MS = 60_000
 DELETION_SLACK_MS = 10_000  # files are deleted slightly after they are due
 
 
@@ -59,7 +60,8 @@ class LoadReporter:
 
     def take(self) -> list[BrokerLoadReport]:
         """Hand over the newest report, once. Return it in a list, which is empty if there is no new report."""
-        report, self._unsent = self._unsent, None
+        report = self._unsent
+        self._unsent = None
         return [] if report is None else [report]
 
     def traffic_of(self, log: PartitionLog) -> int:
@@ -68,24 +70,29 @@ class LoadReporter:
 
     def tick(self, now_ms: int) -> None:
         """Start a measurement when one is due, and advance it by one slice of replicas."""
-        controller, self._now_ms = self._controller, now_ms
+        controller = self._controller
+        self._now_ms = now_ms
         is_alone = len(controller.image.brokers) < 2
         period_ms = PERIOD_ALONE_MS if is_alone else min(PERIOD_MS, self._live.current.balancer.interval_ms)
         is_due = self._began_ms is None or now_ms >= self._began_ms + period_ms
         if self._cycle is None and is_due and controller.broker_epoch >= 0:
-            self._cycle, self._began_ms = self._measure(), now_ms
+            self._cycle = self._measure()
+            self._began_ms = now_ms
         if self._cycle is not None and next(self._cycle, True):
             self._cycle = None
 
     def _measure(self) -> Iterator[None]:
         """Measure all replicas and build a load report, yielding after each slice of replicas."""
         report = BrokerLoadReport(own_topic=self._live.current.audit.topic)
-        samples, rows = {}, []
+        samples = {}
+        rows = []
         for count, log in enumerate(list(self._directories.logs()), 1):
-            image, key = self._controller.image, (log.topic_id, log.partition)
+            image = self._controller.image
+            key = (log.topic_id, log.partition)
             topic = image.topics_by_id.get(log.topic_id)
             if topic is not None and log.partition < len(topic.partitions):
-                state, own_id = topic.partitions[log.partition], self._controller.broker_id
+                state = topic.partitions[log.partition]
+                own_id = self._controller.broker_id
                 sample = samples[key] = self._sample(log, self._samples.get(key), is_in_sync=own_id in state.isr)
                 rows.append(REPLICA_LOAD.pack(*key, sample.size, sample.traffic))
                 if own_id in state.replicas:

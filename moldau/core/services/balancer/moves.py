@@ -91,7 +91,8 @@ class Moves:
         broker is removed from its target. If the move would have removed a replica, that replica stays in place of the
         missing broker.
         """
-        cancelled, shortened = [], []
+        cancelled = []
+        shortened = []
         for place, state in list(self._partitions()):
             gone = [id for id in state.adding if states.get(id, BrokerState.GONE) is BrokerState.GONE]
             if not gone or state.leader == NO_LEADER:
@@ -119,7 +120,8 @@ class Moves:
         ]
         copying = [(adding, move.size) for adding, move in active]
         kept = [adding for adding, move in active if move.goal in KEPT_WHILE_HEALING]
-        targets, waiting = [], []
+        targets = []
+        waiting = []
         counts = Counter(id for adding, _ in copying for id in adding)
         kept_counts = Counter(id for adding in kept for id in adding)
         for _ in range(min(LOOKAHEAD, len(self.planned))):
@@ -225,7 +227,9 @@ class Moves:
 
     def stalled(self) -> list[Place]:
         """Return the running moves that have made no progress for `STALL_MS`. Call this regularly."""
-        now_ms, sizes, topics = self._clock.monotonic_ms(), self.sizes(), self._controller.latest.topics_by_name
+        now_ms = self._clock.monotonic_ms()
+        sizes = self.sizes()
+        topics = self._controller.latest.topics_by_name
         for place, state in self._partitions():
             replica_sizes = sizes.get((topics[place[0]].id, place[1]), {})
             left = sum(bytes_left(state, replica_sizes).values())

@@ -80,6 +80,7 @@ def _with_loads(job: PlanJob) -> tuple[list[Broker], list[Partition]]:
         leaving.update({broker_id: size for broker_id, (size, _) in copies.items()})
     brokers = []
     for broker in job.brokers:
-        used, releasing = broker.used_bytes + arriving[broker.id], broker.releasing_bytes + leaving[broker.id]
+        used = broker.used_bytes + arriving[broker.id]
+        releasing = broker.releasing_bytes + leaving[broker.id]
         brokers.append(replace(broker, used_bytes=used, releasing_bytes=releasing))
     return brokers, partitions

@@ -40,10 +40,13 @@ _BROKER_STATES: dict[BrokerState, Literal["active", "cordoned", "down", "gone"]]
 
 def balancer_status(balancer: Balancer) -> BalancerStatus:
     """Build the balancer's status report. This scans every partition once."""
-    image, findings, sizes = balancer.controller.latest, balancer.findings or Findings(), balancer.moves.sizes()
+    image = balancer.controller.latest
+    findings = balancer.findings or Findings()
+    sizes = balancer.moves.sizes()
     replicas: Counter[int] = Counter()
     leaders: Counter[int] = Counter()
-    incoming, outgoing = Counter(findings.result.omitted_bytes), Counter[int]()
+    incoming = Counter(findings.result.omitted_bytes)
+    outgoing = Counter[int]()
     balancer_moves: list[MoveStatus] = []
     operator_moves: list[MoveStatus] = []
     past = []
@@ -69,7 +72,8 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
         incoming.update(dict.fromkeys(planned.adding, planned.size))
         source = image.partition(planned.topic, planned.partition)
         outgoing[source.leader if source else -1] += planned.copied_bytes
-    count, total = len(balancer.moves.planned) + findings.result.omitted, incoming.total()
+    count = len(balancer.moves.planned) + findings.result.omitted
+    total = incoming.total()
     return BalancerStatus(
         balancer.config.enabled,
         *_state(balancer, count, total, displaced),
@@ -109,7 +113,8 @@ def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tupl
     `total` is the number of bytes left to copy. `displaced` counts the partitions whose preferred replica could lead
     them, but does not.
     """
-    findings, running = balancer.findings, len(balancer.moves.running)
+    findings = balancer.findings
+    running = len(balancer.moves.running)
     if findings is None:
         unreported = some_of([str(id) for id in balancer.unreported()])
         summary = f"waiting for the load of broker {unreported}" if unreported else "the plan is not ready yet"
@@ -161,5 +166,6 @@ def _started(place: Place, move: LastMove, replica_size: int, left: int) -> Move
 
 def _planned(move: PartitionMove) -> MoveStatus:
     """Describe a planned move for the status report."""
-    size, goal = move.copied_bytes, goal_name(move.goal)
+    size = move.copied_bytes
+    goal = goal_name(move.goal)
     return MoveStatus(move.topic, move.partition, move.before, move.after, "planned", goal, move.reason, size, size)

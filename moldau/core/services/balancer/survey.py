@@ -61,7 +61,8 @@ class Survey:
     def scan(self) -> Iterator[None]:
         """Read all partitions, and yield regularly so that the event loop can run."""
         config = self.config
-        excluded, internal = _matcher(config.excluded_topics), _matcher(config.internal_topics)
+        excluded = _matcher(config.excluded_topics)
+        internal = _matcher(config.internal_topics)
         own_topics = {report.own_topic for report in self.reports.values()}
         able = [self.image.brokers[id] for id, state in self.states.items() if state is BrokerState.ACTIVE]
         places = len({(broker.rack or broker.id) if self.side_by_side else broker.id for broker in able})
@@ -106,7 +107,8 @@ class Survey:
         Also record the partition if it has no leader or its reassignment is blocked.
         """
         self.holders.update(state.replicas)
-        replicas, move = tuple(id for id in state.replicas if id not in state.removing), state.last_move
+        replicas = tuple(id for id in state.replicas if id not in state.removing)
+        move = state.last_move
         mobility = Mobility.LOAD
         avoided: tuple[int, ...] = ()
         if state.leader == NO_LEADER:

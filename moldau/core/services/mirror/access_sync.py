@@ -80,7 +80,8 @@ def read_tenants(source: MirrorSource, cluster_id: str) -> Steps[SourceTenants]:
     listing = yield from source.ask_any(ListConfigResourcesRequest([TENANT_RESOURCE]))
     resources = [DescribeConfigsResource(TENANT_RESOURCE, row.resource_name, None) for row in listing.config_resources]
     response = yield from source.ask_any(DescribeConfigsRequest(resources))
-    shares, ids = {}, {}
+    shares = {}
+    ids = {}
     for result in response.results:
         settings = {row.name: row.value or "" for row in result.configs}
         # Skip the tenant that the mirror is logged in to. For that login, the cluster id is the tenant's id.

@@ -82,7 +82,8 @@ class GroupSync:
 
     def update(self) -> None:
         """Apply new metadata. Abandon the current run if the mirror stops or a local coordinator has moved."""
-        config, topic = self._source.config, self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
+        config = self._source.config
+        topic = self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
         is_promoting = config.promoting != self._config.promoting
         # A new value of the `check` setting requests a complete copy. Take the value from the controller's report, not
         # from the setting. Until the report shows the new value, some topics may not have been created here.
@@ -163,7 +164,8 @@ class GroupSync:
         replies: dict[str, ErrorCode | Pending[ErrorCode]] = {}
         for name, rows in offsets.items():
             yield next_turn(self._env.soon)
-            group_id, topics = reader.prefix + name, reader.topics
+            group_id = reader.prefix + name
+            topics = reader.topics
             if is_share:
                 replies[group_id] = (yield from self._store_starts(group_id, rows)) if rows else ErrorCode.NONE
             elif any(row.leader_epoch > topics[row.topic].partitions[row.partition].leader_epoch for row in rows):
@@ -190,7 +192,8 @@ class GroupSync:
         if isinstance(group, Refusal):
             return WRONG_GROUP_TYPE if group.code is ErrorCode.GROUP_ID_NOT_FOUND else group.code
         has_moved = bool(group.members) or group.target.assignment_timestamp >= self._config.created_ms
-        starts, initialized = {(row.topic_id, row.partition): row.offset for row in rows}, group.initialized
+        starts = {(row.topic_id, row.partition): row.offset for row in rows}
+        initialized = group.initialized
         keys = [SharePartitionKey(group_id, id, index) for id, index in starts if index in initialized.get(id, ())]
         states = yield gather_pending(
             [self._share.persister.run(SUMMARIZE, key, PartitionData(key.partition)) for key in keys]

@@ -76,7 +76,8 @@ class LoginCipher:
 
         Raise ConfigError if the cluster has nodes that do not share this file.
         """
-        config, files = self._env.configs.broker, self._env.files
+        config = self._env.configs.broker
+        files = self._env.files
         # Count the brokers of `serve --brokers` as one, because they share the key file. They are recognized by their
         # shared listener and common rack.
         places = {broker.rack if config.shared_endpoints() else id for id, broker in image.brokers.items()}

@@ -81,7 +81,8 @@ class MirrorManager:
         for name, mirror in list(self.running.items()):
             if name not in configs or _identity(configs[name]) != _identity(mirror.source.config):
                 self.running.pop(name).close()
-        env, controller = self._env, self._controller
+        env = self._env
+        controller = self._controller
         for name, config in configs.items():
             if name not in self.running:
                 source = MirrorSource(env, name, config, controller.settings.cluster_id)
@@ -99,7 +100,8 @@ class MirrorManager:
 
     def report(self, name: str) -> BrokerReport:
         """Return what this broker knows about an existing mirror."""
-        image, mirror = self._controller.image, self.running.get(name)
+        image = self._controller.image
+        mirror = self.running.get(name)
         config = mirror_config(image.config(MIRROR_RESOURCE, name))
         topics = {topic.name: len(topic.partitions) for topic in topics_of(image, name)}
         notes = raw_copy_notes(image, config) + _acl_notes_at_promotion(config)

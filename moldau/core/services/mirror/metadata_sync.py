@@ -110,7 +110,8 @@ class MetadataSync:
 
     def _run(self) -> Steps[list[MirrorProblem]]:
         """Update the copies of the source's topics, ACLs and group configs."""
-        source, controller = self._source, self._controller
+        source = self._source
+        controller = self._controller
         metadata = yield from self._source.metadata(None)
         self._set_status("status.cluster.id", metadata.cluster_id or "")
         tenants = yield from read_tenants(source, metadata.cluster_id or "")
@@ -231,7 +232,9 @@ class MetadataSync:
             {row.name: row.value or "" for row in rows},
             are_hidden(configs),
         )
-        env, source, controller = self._env, self._source, self._controller
+        env = self._env
+        source = self._source
+        controller = self._controller
         defaults = controller.settings.defaults
         sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
         for step in (sync.delete_replaced, sync.create_or_adopt, sync.add_partitions, sync.update_configs):
@@ -271,7 +274,8 @@ class MetadataSync:
 
 def _encode(report: SyncReport) -> str:
     """Return a report as JSON, with as many problems as fit into one config value."""
-    count, text = len(report.problems), json.dumps(asdict(report))
+    count = len(report.problems)
+    text = json.dumps(asdict(report))
     while too_long(text):
         count //= 2
         cut = report.problems[count:]

@@ -202,11 +202,13 @@ class RecordCopier:
             return False
         self._unassign(mirrored)
         mirrored.note_error("")  # the new leader must first confirm that its log has not diverged
-        mirrored.leader_epoch, mirrored.retry_at_ms = there.leader_epoch, 0
+        mirrored.leader_epoch = there.leader_epoch
+        mirrored.retry_at_ms = 0
         self._leaders[mirrored] = leader
         if leader not in self._fetchers:
             reader = FetchingBroker(CONSUMER, lambda: CONSUMER, self._env.clock.monotonic_ms)
-            send, config = partial(self._send, leader), self._env.configs.replication
+            send = partial(self._send, leader)
+            config = self._env.configs.replication
             self._fetchers[leader] = ReplicaFetcher(leader, send, reader, config, lambda _: None, self._throttle)
             self._fetchers[leader].peer = f"source broker {leader} of mirror {self._source.name}"
         self._fetchers[leader].add(mirrored)

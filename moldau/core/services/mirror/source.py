@@ -148,7 +148,8 @@ class MirrorSource:
         """Return the response of any broker. Raise SyncFailed if it does not respond; the next call tries another."""
         if self._login_problem:
             raise SyncFailed(self._login_problem)
-        turn, outcome = self._turn, Pending[RequestOutcome]()
+        turn = self._turn
+        outcome = Pending[RequestOutcome]()
         address = self._any_address()
         self._send_to(address, request, outcome.complete, "")
         response = yield outcome
@@ -178,7 +179,8 @@ class MirrorSource:
                 f"the source lacks Fetch version {FETCH_VERSION_MIN}; upgrade it, or use MirrorMaker",
                 ProblemCode.UNSUPPORTED_API,
             )
-        cluster_id, expected = response.cluster_id or "", self.config.cluster_id
+        cluster_id = response.cluster_id or ""
+        expected = self.config.cluster_id
         if cluster_id == self._own_cluster_id:
             raise SyncFailed("the source has this cluster's own id: a mirror needs a separately created cluster")
         if expected and cluster_id != expected:

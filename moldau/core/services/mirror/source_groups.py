@@ -141,7 +141,8 @@ class SourceGroups:
 
         With `stable`, a group cannot be read while it has offsets in an open transaction.
         """
-        broker, is_share = batch[0].broker, batch[0].kind == SHARE_TYPE
+        broker = batch[0].broker
+        is_share = batch[0].kind == SHARE_TYPE
         if broker in self._silent_brokers:
             return {}
         offsets = {}

@@ -54,7 +54,9 @@ class SyncJob:
     def tick(self, config: MirrorConfig, now_ms: int) -> None:
         """Start a run if one is due."""
         if self._running is None and (now_ms >= self._due_ms or config != self._config):
-            self._config, self._started_ms, self._due_ms = config, now_ms, now_ms + config.interval_ms
+            self._config = config
+            self._started_ms = now_ms
+            self._due_ms = now_ms + config.interval_ms
             self._running = self._job()
             self._resume(self._running, config.check, None)
 
@@ -97,7 +99,8 @@ class SyncJob:
         for problem in report.problems:
             if _log_key(problem) not in known:
                 log.warning("mirror %s: %s", self._mirror, problem.text)
-        self._running, self.report = None, report
+        self._running = None
+        self.report = report
 
 
 def _log_key(problem: MirrorProblem) -> str:

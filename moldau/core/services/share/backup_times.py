@@ -45,7 +45,8 @@ class BackupTimes:
 
         A broker's value is None if it has no backup or does not respond.
         """
-        peers, own_id = self.replicas.peers, self.replicas.node_id
+        peers = self.replicas.peers
+        own_id = self.replicas.node_id
         brokers = self.controller.image.brokers.values()
         results: dict[int, Pending[int | None]] = {
             broker.id: Pending() for broker in brokers if broker.live and broker.id != own_id

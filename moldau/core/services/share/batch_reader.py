@@ -27,7 +27,9 @@ FIRST_CHUNK = 16 * KIB
 # Finding an offset in the log costs as much as the rest of a fetch, so the data for several fetches is read at once.
 # The amount doubles whenever the data is used up, and unused data is freed after two calls of `tick`. The memory use is
 # therefore proportional to the traffic.
-READ_AHEAD_BYTES, READ_AHEAD_BATCHES, READ_AHEAD_TICKS = 512 * KIB, 256, 2
+READ_AHEAD_BYTES = 512 * KIB
+READ_AHEAD_BATCHES = 256
+READ_AHEAD_TICKS = 2
 
 
 class Batches(NamedTuple):
@@ -63,7 +65,8 @@ class _ReadAhead:
 
         Return None if some are not buffered. With `partly`, only the first batch must be buffered.
         """
-        low, high = bisect_left(self.last_offsets, first), bisect_left(self.last_offsets, last) + 1
+        low = bisect_left(self.last_offsets, first)
+        high = bisect_left(self.last_offsets, last) + 1
         if first < self.first or low == len(self.batches):
             return None
         limit = self.batches[low].position + max_bytes
@@ -108,14 +111,16 @@ class BatchReader:
         """
         if self.is_warming:
             return None
-        partition, ahead = self._partition, self._ahead
+        partition = self._partition
+        ahead = self._ahead
         if (
             ahead is not None
             and ahead.committed == committed
             and (buffered := ahead.take(first, last, max_bytes, partly=False))
         ):
             return buffered
-        failure, self._failure = self._failure, None
+        failure = self._failure
+        self._failure = None
         try:
             if failure is not None:
                 raise failure
@@ -181,7 +186,8 @@ class BatchReader:
         """Read batches from the log and refill the read-ahead. Return None if they must be loaded first."""
         partition = self._partition
         upto = partition.last_stable_offset if committed else partition.high_watermark
-        before, ahead_bytes = self._ahead, 0
+        before = self._ahead
+        ahead_bytes = 0
         if before is not None and first > before.first and partition.log.damage is None:
             ahead_bytes = min(2 * before.ends[-1], READ_AHEAD_BYTES)
         piece, aborted = self._slice(first, max(max_bytes, ahead_bytes), upto, committed=committed)
@@ -204,11 +210,14 @@ class BatchReader:
 
         Return None if reading would block.
         """
-        may_block, self._is_warm = self._is_warm, False
+        may_block = self._is_warm
+        self._is_warm = False
         by_producer: dict[int, list[AbortedTransaction]] = {}
         for transaction in aborted:
             by_producer.setdefault(transaction.producer_id, []).append(transaction)
-        data, position, needed = b"", 0, HEADER_SIZE
+        data = b""
+        position = 0
+        needed = HEADER_SIZE
         batches: list[LogBatch] = []
         while needed <= piece.length:
             if needed > len(data):
@@ -230,7 +239,8 @@ class BatchReader:
             )
             is_empty = bool(header[ATTRIBUTES] & CONTROL) or needed == position + HEADER_SIZE
             batches.append(LogBatch(base, base + header[LAST_OFFSET_DELTA], position, needed, is_aborted, is_empty))
-            position, needed = needed, needed + HEADER_SIZE
+            position = needed
+            needed = needed + HEADER_SIZE
             has_enough = position >= ahead_bytes or len(batches) >= READ_AHEAD_BATCHES
             if has_enough and batches[-1].last >= last:
                 break
@@ -249,7 +259,9 @@ class BatchReader:
         def done(_result: object, error: BaseException | None) -> None:
             """Report the end of a background read. The read loads a log slice into the page cache."""
             piece.release()
-            self.is_warming, self._is_warm, self._failure = False, True, error
+            self.is_warming = False
+            self._is_warm = True
+            self._failure = error
             self._on_warm()
 
         piece.retain()

@@ -62,7 +62,8 @@ class DeadLetterTopics:
         `name` is the topic from the group's settings, without the tenant's prefix.
         """
         image = self.controller.image
-        source, tenant = image.topics_by_id.get(key.topic_id), owner_of(image.tenants, key.group_id)
+        source = image.topics_by_id.get(key.topic_id)
+        tenant = owner_of(image.tenants, key.group_id)
         prefix = "" if tenant is None else tenant.prefix
         if source is None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
@@ -79,7 +80,8 @@ class DeadLetterTopics:
         max_bytes = min(config.max_message_bytes, config.segment_size)
         if config.compression_type not in ("producer", "uncompressed"):
             max_bytes -= max_bytes // 100 + 64  # leave room, because compression can enlarge random data
-        index, group_id = key.partition % len(topic.partitions), key.group_id.removeprefix(prefix)
+        index = key.partition % len(topic.partitions)
+        group_id = key.group_id.removeprefix(prefix)
         source_name = source.name if tenant is None else tenant.own_topic(source.name) or ""
         return Destination(topic, index, max_bytes, policy.config.copy_bytes_max, group_id, source_name)
 

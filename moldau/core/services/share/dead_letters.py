@@ -44,7 +44,9 @@ BATCH_TOO_LARGE = f"The record's batch exceeds {COPY_BYTES}."
 MALFORMED = "The record's batch is malformed."
 RECORD_OVERHEAD = 100  # bytes
 # Limits on the work that is done in one loop iteration.
-READ_BYTES, DECODED_BYTES, LETTERS_AT_ONCE = 64 * KIB, MIB, 500
+READ_BYTES = 64 * KIB
+DECODED_BYTES = MIB
+LETTERS_AT_ONCE = 500
 RETRY_MS = 500
 # If dead letters cannot be written for this long, acknowledgements fail instead of waiting. The time is long enough for
 # a change of leader.
@@ -130,7 +132,8 @@ class DeadLetterQueue:
 
         Return None while they are being loaded, or are not below the high watermark.
         """
-        first, earliest_offset = failed[0].first, self._partition.log.earliest_offset
+        first = failed[0].first
+        earliest_offset = self._partition.log.earliest_offset
         if self._partition.would_skip_damage(first):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if first < earliest_offset:
@@ -144,9 +147,11 @@ class DeadLetterQueue:
             return None
         offsets = [offset for run in failed for offset in range(run.first, run.last + 1)]
         originals: dict[int, _Original | None] = {}
-        decoded_bytes, last = 0, (stable_offset if is_stable else self._partition.high_watermark) - 1
+        decoded_bytes = 0
+        last = (stable_offset if is_stable else self._partition.high_watermark) - 1
         for place in read.batches:
-            batch, last = RecordBatch(read.data, place.position), place.last
+            batch = RecordBatch(read.data, place.position)
+            last = place.last
             wanted = offsets[bisect_left(offsets, place.first) : bisect_left(offsets, last + 1)]
             is_whole = batch.count == last - place.first + 1  # compaction has removed none of its records
             if batch.is_control or not wanted:
@@ -180,7 +185,8 @@ class DeadLetterQueue:
                 original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:
                     continue
-                make, record = partial(self._letter, to, offset, offsets.delivery_count, original), original.record
+                make = partial(self._letter, to, offset, offsets.delivery_count, original)
+                record = original.record
                 if not copy:
                     yield make(reason, None)
                 elif not isinstance(record, str) and _size(letter := make(reason, record)) <= to.max_bytes:
@@ -254,7 +260,8 @@ def _name_in_copy(header: str) -> str:
 
 def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
     """Return the first `LETTERS_AT_ONCE` failed offsets, which form the next write."""
-    chosen, room = [], LETTERS_AT_ONCE
+    chosen = []
+    room = LETTERS_AT_ONCE
     for run in failed:
         chosen.append(run._replace(last=min(run.last, run.first + room - 1)))
         room -= run.last - run.first + 1

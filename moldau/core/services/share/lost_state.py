@@ -53,7 +53,8 @@ class LostStateCheck:
 
     def tick(self, _now_ms: int) -> None:
         """Queue the share-partitions of newly loaded groups, and check a few for missing state."""
-        before, self._shards = self._shards, set(self._groups.shards())
+        before = self._shards
+        self._shards = set(self._groups.shards())
         for shard in self._shards - before:
             self._unchecked.extend(
                 (shard, SharePartitionKey(group_id, topic_id, index))

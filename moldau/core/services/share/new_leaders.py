@@ -37,7 +37,8 @@ class NewLeaderCheck:
     def tick(self, now_ms: int) -> None:
         """Advance the running check by one step, or start a new check when one is due."""
         if next(self._rounds, True) and now_ms >= self._due_ms:
-            self._rounds, self._due_ms = self._check(), now_ms + PERIOD_MS
+            self._rounds = self._check()
+            self._due_ms = now_ms + PERIOD_MS
 
     def _check(self) -> Iterator[None]:
         """Notify each leader that has not read a group's state since its election. Yield after each batch of states."""

@@ -59,14 +59,17 @@ class StatePersister:
         return self.own.exists(key)
 
     def tick(self, _now_ms: int) -> None:
-        retries, self.retries = self.retries, []
+        retries = self.retries
+        self.retries = []
         for call in retries:
             if not call.result.done:
                 self._attempt(call)
 
     def _attempt(self, call: _Call) -> None:
         """Send a call to its share coordinator, and create the state topic if it is missing."""
-        operation, key, peers = call.operation, call.key, self.replicas.peers
+        operation = call.operation
+        key = call.key
+        peers = self.replicas.peers
         partition = self.own.image.partition(SHARE_STATE, self.own.partition_for(key))
         if partition is None and (self.topic_creation is None or self.topic_creation.done):
             self.topic_creation = self.controller.ensure_topics([SHARE_STATE])

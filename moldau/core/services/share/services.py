@@ -50,7 +50,8 @@ class ShareServices:
         groups: GroupCoordinator,
         view: ConfigView,
     ) -> None:
-        clock, call_soon = env.clock, env.soon
+        clock = env.clock
+        call_soon = env.soon
         self._replicas = replicas
         self.counters: Counter[str] = Counter()
         self.coordinator = ShareCoordinator(config, clock, call_soon)

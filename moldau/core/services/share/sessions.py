@@ -22,7 +22,8 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.replication.partition import Partition
 from moldau.core.services.share.share_partition import NOT_LEADER, ShareEnvironment, SharePartition
 
-INITIAL_EPOCH, FINAL_EPOCH = 0, -1
+INITIAL_EPOCH = 0
+FINAL_EPOCH = -1
 
 
 @dataclass(slots=True, eq=False)
@@ -140,7 +141,8 @@ class ShareSessions:
 
     def on_image(self, image: MetadataImage) -> None:
         """Apply changed group settings, and close all sessions if share groups were disabled."""
-        before, self._image = self._image, image
+        before = self._image
+        self._image = image
         for group_id, group in list(self.groups.items()):
             if not image.features.get(SHARE_VERSION):
                 for session in list(group.sessions.values()):

@@ -139,14 +139,16 @@ class SharePartition:
 
     def revalidate(self) -> None:
         """Read the stored state again: while the group was empty, its offsets may have been reset or deleted."""
-        self._is_current, self._deferred_state = False, None
+        self._is_current = False
+        self._deferred_state = None
         self._schedule()
 
     def close(self, error: Refusal) -> None:
         """Close the share-partition, and fail its unconfirmed acknowledgements with `error`."""
         if self.error is not None:
             return
-        self.error, self._is_current = error, False
+        self.error = error
+        self._is_current = False
         self.partition.fetch_waiters.pop(self, None)
         if self._request is not None:
             self._request.abandon()
@@ -170,7 +172,9 @@ class SharePartition:
 
         Raise KafkaError if the log cannot be read.
         """
-        offset, records, partition = self.next_offset(), self.records, self.partition
+        offset = self.next_offset()
+        records = self.records
+        partition = self.partition
         if offset is None:
             return None
         if partition.would_skip_damage(offset):
@@ -200,7 +204,8 @@ class SharePartition:
     def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement]) -> Pending[Refusal]:
         """Apply a member's acknowledgements. The result is CONFIRMED once they are stored, or an error."""
         records = self.records
-        start_offset, archiving = records.start_offset, records.counts[ARCHIVING]
+        start_offset = records.start_offset
+        archiving = records.counts[ARCHIVING]
         if refusal := self.error or records.acknowledge(member_id, batches, self._env.clock.monotonic_ms()):
             return completed(refusal)
         for batch in batches:
@@ -287,7 +292,9 @@ class SharePartition:
 
     def _contact_coordinator(self) -> None:
         """Read the stored state if it is not known to be current, and otherwise write the pending changes."""
-        records, index, leader_epoch = self.records, self.key.partition, self.partition.leader_epoch
+        records = self.records
+        index = self.key.partition
+        leader_epoch = self.partition.leader_epoch
         if (state := self._deferred_state) is not None:
             self._deferred_state = None
             self._load(state)
@@ -297,7 +304,8 @@ class SharePartition:
         if self._state_epoch is None or not self._is_current:
             self._send(READ, read.PartitionData(index, leader_epoch), self._load)
             return
-        self._writing, self._unwritten = self._unwritten, []
+        self._writing = self._unwritten
+        self._unwritten = []
         if not records.changes and records.start_offset == self._stored_start:
             self._confirm()
             return
@@ -330,7 +338,8 @@ class SharePartition:
 
     def _confirm(self, _result: object = None) -> None:
         """Confirm the acknowledgements that waited for the current write."""
-        stored, self._writing = self._writing, []
+        stored = self._writing
+        self._writing = []
         for result in stored:
             result.complete(CONFIRMED)
 
@@ -350,7 +359,8 @@ class SharePartition:
                 remote.wait(self._schedule)
                 raise NotCached
             if state.start_offset < 0:
-                start_offset, known_end = self._initial_offset(state.log_epoch), self.partition.end_offset
+                start_offset = self._initial_offset(state.log_epoch)
+                known_end = self.partition.end_offset
             else:
                 start_offset, known_end = state.start_offset, self._known_end(LogEpoch.of(state))
         except NotCached:
@@ -363,8 +373,10 @@ class SharePartition:
         records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
         if records.end_offset <= known_end:
             records.totals = self._env.totals.setdefault(self.key, records.totals)
-            self.records, self._is_current = records, True
-            self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
+            self.records = records
+            self._is_current = True
+            self._state_epoch = state.state_epoch
+            self._stored_start = state.start_offset
         elif self.partition.would_skip_damage(known_end):
             self.close(NOT_LEADER)
         else:  # discard the state of the lost offsets, or new records there would count as finished
@@ -380,7 +392,8 @@ class SharePartition:
         A normal write cannot move the state backwards. So the whole state is reset, and the state of the offsets below
         `end` is written again.
         """
-        index, epoch = self.key.partition, state.state_epoch
+        index = self.key.partition
+        epoch = state.state_epoch
         kept = [
             write.StateBatch(first, min(last, end - 1), *delivery)
             for first, last, *delivery in ranges_of(state.state_batches)
@@ -425,7 +438,8 @@ class SharePartition:
         `joined_epoch` is the leader epoch in which the first member joined. Records of later epochs were written after
         that join, so even `latest` does not skip them.
         """
-        strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
+        strategy = self.records.settings.share_auto_offset_reset
+        partition = self.partition
         if strategy == "latest":
             _, end_offset = partition.log.end_offset_for(joined_epoch, partition.leader_epoch)
             return self._readable_end() if end_offset == UNSET else min(end_offset, self._readable_end())
@@ -460,7 +474,9 @@ class SharePartition:
     def _write_dead_letters(self) -> None:
         """Write the next dead letters. An acknowledgement can be stored only after all its dead letters are written."""
         self.dead_letters.write(self.records, self._env.clock.monotonic_ms())
-        failed, waiting, self._archiving = self.records.failed(), self._archiving, []
+        failed = self.records.failed()
+        waiting = self._archiving
+        self._archiving = []
         for first, last, result in waiting:
             if not any(records.first <= last and records.last >= first for records in failed):
                 self._unwritten.append(result)
@@ -471,7 +487,8 @@ class SharePartition:
 
     def _report_exhausted(self) -> None:
         """Count the records that reached the delivery limit. Warn once if there is no dead letter topic for them."""
-        count, self.records.exhausted = self.records.exhausted, 0
+        count = self.records.exhausted
+        self.records.exhausted = 0
         self._env.counters["exhausted"] += count
         if self.records.settings.dead_letter_topic:
             return

@@ -76,7 +76,8 @@ class LeaderUploads:
 
     def has_work(self, manifest: Manifest, now_ms: int) -> bool:
         """Return whether there is anything to upload, expire, update in the manifest, or report."""
-        log, wall_ms = self._log, self._context.clock.wall_ms()
+        log = self._log
+        wall_ms = self._context.clock.wall_ms()
         return (
             now_ms >= self.sweep_ms
             or planning.expired_offset(log, manifest, wall_ms) > manifest.start_offset
@@ -95,11 +96,13 @@ class LeaderUploads:
 
         Return False if the work has to wait for the local log, and should be repeated soon.
         """
-        log, clock = self._log, self._context.clock
+        log = self._log
+        clock = self._context.clock
         manifest, abandoned = self._continued(stored, claim)
         if version is None:
             manifest = replace(manifest, tiered_at=log.end_offset)
-        has_copied_index, deletes = False, may_delete(claim, self._context.writer())
+        has_copied_index = False
+        deletes = may_delete(claim, self._context.writer())
         while True:
             if not deletes and stored.segments and log.earliest_offset > stored.start_offset:
                 message = "%s-%d: trimmed records stay in the store until %s"
@@ -116,7 +119,8 @@ class LeaderUploads:
                 manifest = replace(manifest, revision=stored.revision + 1)
                 job = CommitManifest(self.remote.path, self._context.writer(), manifest, version, abandoned)
                 committed: StoredManifest = yield job
-                (stored, version), abandoned = committed, None
+                stored, version = committed
+                abandoned = None
                 self.sweep_ms = clock.monotonic_ms() + self._context.config.sweep_interval_ms
                 self._on_committed(stored)
             assert version is not None
@@ -127,7 +131,8 @@ class LeaderUploads:
                     raise RemoteError(problem)
                 if has_copied_index or not (paths := stream_index.runs_to_upload(manifest, log)):
                     return True
-                manifest, has_copied_index = (yield from self._copy_index(manifest, paths, version, claim)), True
+                manifest = yield from self._copy_index(manifest, paths, version, claim)
+                has_copied_index = True
                 continue
             if offsets[0] < manifest.tiered_at and self._awaits_removal(manifest):
                 return False
@@ -154,7 +159,8 @@ class LeaderUploads:
         An event stream may have been deleted before tiering was turned on. The deleted events must not be uploaded, and
         only the index shows whether there are any. Raise RemoteError if the log cleaner has not removed them yet.
         """
-        log, index = self._log, self._log.stream_index
+        log = self._log
+        index = self._log.stream_index
         if not log.config.conditional or max(self.remote.cleaned_offset, log.start_offset) >= manifest.tiered_at:
             return False
         if index is None or not index.is_loaded:
@@ -171,7 +177,9 @@ class LeaderUploads:
 
         Return the adopted manifest, and the manifest that was set aside or None.
         """
-        log, manifest, abandoned = self._log, stored, None
+        log = self._log
+        manifest = stored
+        abandoned = None
         is_takeover = stored.generation < claim.generation
         if (
             (shared := planning.shared_offset(log, stored)) is None
@@ -190,7 +198,8 @@ class LeaderUploads:
                 log.start_offset,
                 self.remote.path,
             )
-            manifest, abandoned = planning.forked(stored, log), stored
+            manifest = planning.forked(stored, log)
+            abandoned = stored
         if (gap_start := max(manifest.end_offset, log.earliest_offset)) < log.start_offset:
             raise DamagedObject(missing_offsets(log, self.remote.path, gap_start, log.start_offset))
         if is_takeover:
@@ -199,7 +208,8 @@ class LeaderUploads:
 
     def _described(self, manifest: Manifest) -> Manifest:
         """Return the manifest, updated with the topic's current partition count, configs, tenant and id."""
-        log, used_by = self._log, manifest.used_by
+        log = self._log
+        used_by = manifest.used_by
         if log.committed_offset:
             used_by = uuid_text(log.topic_id)
         elif not log.end_offset:  # the log is empty, for example after an operator accepted a data loss
@@ -211,7 +221,8 @@ class LeaderUploads:
 
     def _upload(self, offsets: tuple[int, int], version: str, claim: Claim) -> Generator[Job, Any, RemoteSegment]:
         """Upload a range of offsets as one remote segment, and return its manifest entry."""
-        log, context = self._log, self._context
+        log = self._log
+        context = self._context
         if log.damage is not None and log.damage.start < offsets[1] and log.damage.end > offsets[0]:
             raise CorruptData(f"the local log is damaged: {log.damage.reason}")
         name = segment_name(offsets[0], claim.generation, self._epoch, context.random(4))
@@ -235,7 +246,9 @@ class LeaderUploads:
         self, manifest: Manifest, paths: list[str], version: str, claim: Claim
     ) -> Generator[Job, Any, Manifest]:
         """Upload the files of the stream index, and return the manifest that lists them."""
-        log, context, known = self._log, self._context, manifest.runs
+        log = self._log
+        context = self._context
+        known = manifest.runs
         names = [segment_name(manifest.end_offset, claim.generation, self._epoch, context.random(4)) for _ in paths]
         sources = list(map(run_transfer.LocalRun, paths, names))
         job = UploadRuns(self.remote.path, version, sources, context.config.chunk_bytes)

@@ -44,7 +44,8 @@ def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Gen
 
     The leader calls this after it has compared the manifest (the list of remote segments) with its log.
     """
-    manifest, lost = remote.manifest, []
+    manifest = remote.manifest
+    lost = []
     if manifest is None or not manifest.segments or log.producers.first_open() is None:
         return []
     for producer_id, state in list(log.producers.transactions.items()):
@@ -68,7 +69,8 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
 
     Do nothing if the transaction's state has changed meanwhile, or the producer has written to this leader.
     """
-    log, (producer_id, state, commit) = partition.log, lost
+    log = partition.log
+    producer_id, state, commit = lost
     if log.producers.transactions.get(producer_id) != state or _has_written(partition, producer_id):
         return  # the producer's next marker will also end the transaction whose marker was lost
     partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
@@ -83,5 +85,6 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
 
 def _has_written(partition: Partition, producer_id: int) -> bool:
     """Return whether the producer's last batch was written in the current leader epoch."""
-    state, log = partition.log.producers.state(producer_id), partition.log
+    state = partition.log.producers.state(producer_id)
+    log = partition.log
     return state is not None and log.leader_epochs.epoch_at(state[1][-1][2]) == partition.leader_epoch

@@ -39,7 +39,8 @@ class RemoteLogManager:
 
     def __init__(self, env: ServiceEnvironment, controller: QuorumController, replicas: ReplicaManager) -> None:
         """Set up tiered storage. Raise ConfigError for invalid settings, and OSError for a local disk error."""
-        config, directories = env.configs.remote, replicas.directories
+        config = env.configs.remote
+        directories = replicas.directories
         if config.takeover:
             raise ConfigError(f"{TAKEOVER} can only be set with `moldau cluster alter --default`")
         check_remote_storage(config)
@@ -101,7 +102,8 @@ class RemoteLogManager:
 
         Call this after the replicas have been updated, and before the next request is handled.
         """
-        before, self._image = self._image, image
+        before = self._image
+        self._image = image
         known = set(self._topics)
         if image.configs is not before.configs:
             self._topics = tiered_topics(image)
@@ -143,7 +145,8 @@ class RemoteLogManager:
         """Return a manifest without segments that has a topic's partition count, settings and tenant."""
         configs = self._image.config(ResourceType.TOPIC, name)
         kept = {key: value for key, value in sorted(configs.items()) if key not in ORIGIN_CONFIGS}
-        partitions, tenant = self._image.topics_by_name[name].partitions, owner_of(self._image.tenants, name)
+        partitions = self._image.topics_by_name[name].partitions
+        tenant = owner_of(self._image.tenants, name)
         return Manifest(name, len(partitions), kept, tenant="" if tenant is None else tenant.name)
 
     def tick(self, now_ms: int) -> None:
@@ -160,7 +163,8 @@ class RemoteLogManager:
             self.ownership.publish()
             self.ownership.claim(now_ms, self._env.clock.wall_ms(), config)
             self.purge.tick(now_ms, config)
-        keys, self._unchecked = self._unchecked[:SCAN_SLICE], self._unchecked[SCAN_SLICE:]
+        keys = self._unchecked[:SCAN_SLICE]
+        self._unchecked = self._unchecked[SCAN_SLICE:]
         for key in keys:
             if (topic := self._image.topics_by_id.get(key[0])) is not None:
                 self._update(topic, key[1])

@@ -61,7 +61,8 @@ def master_keys(config: RemoteConfig) -> dict[str, bytes]:
 
     Raise ConfigError if they are unreadable or malformed. The message contains no part of a key.
     """
-    source, text = KEYS, config.keys
+    source = KEYS
+    text = config.keys
     if config.key_file:
         source = config.key_file
         try:

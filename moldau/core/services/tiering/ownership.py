@@ -124,14 +124,16 @@ class Ownership:
         """
         controller = self._controller
         if not controller.writer.active:
-            self._claimed_for, self.problem = None, ""
+            self._claimed_for = None
+            self.problem = ""
             return
         if self._claimed_for is None:
             self._active_ms = now_ms
         is_due = now_ms >= self._claim_ms or _takeover(controller.image) != self._claimed_for
         if is_due and not self._is_claiming and cluster_problem(controller.image) is None:
             writer = self.writer
-            self._is_claiming, self._claimed_for = True, writer.takeover
+            self._is_claiming = True
+            self._claimed_for = writer.takeover
             is_settled = now_ms - self._active_ms >= FIRST_STAMP_INTERVALS * config.claim_interval_ms
             stamp = max(wall_ms, writer.stamps[1] + 1) if is_settled else None
             self._claim_ms = now_ms + config.task_interval_ms  # the time of the retry, if this attempt fails

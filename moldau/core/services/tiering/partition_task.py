@@ -109,13 +109,15 @@ class PartitionTask:
 
     def _may_lack_marker(self) -> bool:
         """Return whether a transaction may only look open, because this log has lost its commit or abort marker."""
-        log, first = self._log, self._log.producers.first_open()
+        log = self._log
+        first = self._log.producers.first_open()
         return first is not None and (self._is_unclean or log.earliest_offset <= first < log.start_offset)
 
     @property
     def is_current(self) -> bool:
         """Whether the replica is still open, with the same log and leader epoch as when this task began."""
-        replica, log = self.replica, self._log
+        replica = self.replica
+        log = self._log
         is_same = replica.log is log and replica.leader_epoch == self._epoch and not replica.closed
         return is_same and not log.offline and log.remote is self.remote
 
@@ -126,7 +128,8 @@ class PartitionTask:
         """
         if not is_stopping:
             self._release_appends()
-        self._round, self.is_loading = None, False
+        self._round = None
+        self.is_loading = False
         self.remote.wake()
 
     # -- when a round starts
@@ -167,7 +170,9 @@ class PartitionTask:
 
     def _has_work(self, now_ms: int) -> bool:
         """Return whether the manifest must be loaded, local segments must be deleted, or the leader has work to do."""
-        log, manifest, wall_ms = self._log, self.remote.manifest, self._context.clock.wall_ms()
+        log = self._log
+        manifest = self.remote.manifest
+        wall_ms = self._context.clock.wall_ms()
         if self._is_unsettled or manifest is None or retention.expired_local_copies(log, wall_ms):
             return True
         return self._leader is not None and self._leader.has_work(manifest, now_ms)
@@ -186,7 +191,9 @@ class PartitionTask:
     def start(self) -> None:
         """Start a round (one pass of tiered storage work), unless a round is running or the task is outdated."""
         if self._round is None and self.is_current:
-            self._round, self.is_loading, self._is_unsettled = self._run_round(), True, False
+            self._round = self._run_round()
+            self.is_loading = True
+            self._is_unsettled = False
             self._retry_ms = self._context.clock.monotonic_ms() + FIRST_RETRY_MS
             self._continue(self._round, None, None)
 
@@ -194,7 +201,8 @@ class PartitionTask:
         """Send the outcome of the last job to the generator `running`, and run the next job that it yields."""
         if running is not self._round:
             return
-        context, job = self._context, None
+        context = self._context
+        job = None
         try:
             if self.is_current:
                 job = running.send(result) if failure is None else running.throw(failure)
@@ -226,7 +234,8 @@ class PartitionTask:
         context = self._context
         context.failures += 1
         self._failures += 1
-        self._is_unsettled, self._is_problem_of_job = True, is_of_job
+        self._is_unsettled = True
+        self._is_problem_of_job = is_of_job
         if self._leader is not None and is_of_job:
             self._leader.sweep_ms = 0
         pause_ms = min(FIRST_RETRY_MS << min(self._failures - 1, 16), context.config.task_interval_ms)
@@ -242,7 +251,8 @@ class PartitionTask:
 
     def _report(self, error: BaseException | None) -> None:
         """Set the partition's remote storage problem, and log when a problem begins or ends."""
-        problem, log = "" if error is None else str(error), self._log
+        problem = "" if error is None else str(error)
+        log = self._log
         if problem and self.holds_appends and not self._has_lost_records:
             problem += (
                 ". The log is empty, so it rejects writes until the store has been checked for earlier records"
@@ -281,7 +291,8 @@ class PartitionTask:
         if log.end_offset or log.has_remote_start or self.remote.is_noted_unused:
             return
         self.remote.is_noted_unused = True
-        files, start = log.fencing.files, encode_remote_start(log.directory, 0, 0)
+        files = log.fencing.files
+        start = encode_remote_start(log.directory, 0, 0)
 
         def write() -> None:
             files.make_directory(log.directory)
@@ -301,7 +312,8 @@ class PartitionTask:
 
     def _run_round(self) -> Round:
         """Load the manifest and reconcile the log with it. A leader then uploads and expires segments."""
-        log, path = self._log, self.remote.path
+        log = self._log
+        path = self.remote.path
         loaded: LoadedManifest = yield LoadManifest(path, self._context.writer(), self._is_leader)
         if loaded.stored is None:
             manifest = replace(self._context.describe(log.topic), start_offset=0)
@@ -341,7 +353,8 @@ class PartitionTask:
         New records would reuse the lost offsets, and a consumer that had read past `offset` would silently skip the new
         records. So the operator must first accept the loss, by enabling unclean leader election.
         """
-        log, config = self._log, self._log.config
+        log = self._log
+        config = self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:
             return  # The operator need not accept a loss, because a newly restored topic has had no readers yet.
         loss = f"{log.topic}-{log.partition} has lost its local records, and the store ends before offset {offset}"
@@ -355,7 +368,8 @@ class PartitionTask:
             return
         if not self._has_lost_records:
             # Clear the current problem, so that the loss is logged even if an outage was already logged.
-            self._has_lost_records, self.remote.problem = True, ""
+            self._has_lost_records = True
+            self.remote.problem = ""
         self._hold_clients()
         raise RemoteError(
             f"{loss}. The partition serves no clients, because readers past that offset would skip new records. Bring "
@@ -378,7 +392,8 @@ class PartitionTask:
         The remote records are then newer than the backup. They must not be adopted, because the other partitions have
         been reset to the time of the backup.
         """
-        stored, claim = loaded.stored, loaded.claim
+        stored = loaded.stored
+        claim = loaded.claim
         is_takeover = stored is not None and claim is not None and stored.manifest.generation < claim.generation
         return (is_takeover or self._context.writer().is_restored) and self._is_noted_unused()
 
@@ -387,7 +402,8 @@ class PartitionTask:
 
         Also delete the expired local segments, but only if the manifest lists their records.
         """
-        log, remote = self._log, self.remote
+        log = self._log
+        remote = self.remote
         continues_remote = log.earliest_offset < log.start_offset <= manifest.end_offset
         if continues_remote and not planning.epochs_agree(log, manifest, log.start_offset):
             remote.manifest_failure = DamagedObject("another cluster has replaced the remote records of this partition")
@@ -419,7 +435,8 @@ class PartitionTask:
 
         The new log starts at the first remote segment boundary at or after `offset`.
         """
-        log, producers = self._log, None
+        log = self._log
+        producers = None
         if offset > manifest.end_offset:
             raise DamagedObject(missing_offsets(log, self.remote.path, manifest.end_offset, offset))
         segments = manifest.segments[manifest.position_of(offset - 1) :]

@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
+FIRST_PAUSE_S = 0.1
+PAUSE_MAX_S = 5.0
 DELETE_KEYS_MAX = 1000  # S3's limit for one request
 # Object metadata with a random id for each conditional write. It tells apart writes that have the same content.
 WRITE_ID = "moldau-write"
@@ -127,7 +128,8 @@ class BucketStore:
             raise Conflict(f"{self._url}/{key} was deleted")
         if version is not None and not self._config.etag_quotes:
             version = version.strip('"')
-        mode, write_id = "create" if version is None else {"e_tag": version}, os.urandom(16).hex()
+        mode = "create" if version is None else {"e_tag": version}
+        write_id = os.urandom(16).hex()
         try:
             etag = self._upload(key, content, mode=mode, attributes={WRITE_ID: write_id})
         except _RequestFailed as error:
@@ -242,7 +244,8 @@ class BucketStore:
     def _request(self, verb: str, key: str, send: Callable[[], T], *, retry: bool = True) -> T:
         """Send an S3 request, retrying transient failures with backoff. No retry begins after the timeout."""
         deadline_s = time.monotonic() + self._config.timeout_ms / 1000
-        retries, pause_s = self._config.retries if retry else 0, FIRST_PAUSE_S
+        retries = self._config.retries if retry else 0
+        pause_s = FIRST_PAUSE_S
         while True:
             try:
                 return send()
@@ -251,7 +254,8 @@ class BucketStore:
             if not _is_transient(failure) or not retries or time.monotonic() + pause_s >= deadline_s:
                 raise _RequestFailed(f"{verb} {self._url}/{key}", failure)
             self._sleep(random.uniform(pause_s / 2, pause_s))
-            retries, pause_s = retries - 1, min(2 * pause_s, PAUSE_MAX_S)
+            retries = retries - 1
+            pause_s = min(2 * pause_s, PAUSE_MAX_S)
 
 
 def _is_transient(failure: Failure) -> bool:

@@ -31,7 +31,8 @@ class StoreCheck:
         with self._lock:
             if self._has_passed:
                 return
-            key, version = f"{self._folder}/versions.json", None
+            key = f"{self._folder}/versions.json"
+            version = None
             try:
                 version = self._test_creation(key)
                 self._test_replacement(key, version)

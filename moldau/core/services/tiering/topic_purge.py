@@ -86,7 +86,8 @@ class TopicPurge:
         A topic is marked after its deletion, and again when its objects are due to be purged. This method also forgets
         the sizes of topics that no longer wait for a purge.
         """
-        controller, wall_ms = self._controller, self._clock.wall_ms()
+        controller = self._controller
+        wall_ms = self._clock.wall_ms()
         committed = set(deleted_topics(controller.image)) if controller.writer.active else set()
         topics = [topic for topic in deleted_topics(controller.latest) if topic in committed]
         self._sizes = {topic: size for topic, size in self._sizes.items() if topic in committed}
@@ -124,7 +125,8 @@ class TopicPurge:
         tenant = owner_of(latest.tenants, folder)
         if tenant is None or (limit := tenant.limits.remote_storage_bytes) is None:
             return []
-        topics, excess = deleted_topics(latest, tenant.prefix), []
+        topics = deleted_topics(latest, tenant.prefix)
+        excess = []
         total = sum(self._sizes.get(topic, 0) for topic in topics)
         for topic in topics[:-1]:
             if total > limit:
@@ -152,7 +154,8 @@ class TopicPurge:
         The controller may not report the delay itself: health checks ask only brokers, and the controller may not have
         tiered storage configured.
         """
-        seen, image = self._seen_ms, self._controller.image
+        seen = self._seen_ms
+        image = self._controller.image
         expired = [topic.folder for topic in deleted_topics(image) if topic.kept_until_ms <= self._clock.wall_ms()]
         self._seen_ms = {folder: seen.get(folder, now_ms) for folder in (*image.config(*DELETIONS), *expired)}
         patience_ms = 2 * (config.purge_ms + config.task_interval_ms) + OVERDUE_MS
@@ -184,7 +187,8 @@ class TopicPurge:
         if failure is None and not is_deleted:
             if folder != self._delayed:
                 log.info("the objects of the deleted topic %s stay until %s", folder, STAMP_WAIT)
-            self._delayed, self._retry_ms = folder, now_ms + config.task_interval_ms
+            self._delayed = folder
+            self._retry_ms = now_ms + config.task_interval_ms
             return
         # Another cluster owns the store, so give up for good. If the deletion stayed pending and this cluster later
         # took over the store, it would delete the other cluster's objects.

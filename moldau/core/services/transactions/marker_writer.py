@@ -115,7 +115,8 @@ class TxnMarkerWriter:
 
     def _send(self, broker: int) -> None:
         """Send a broker's queued markers in one request, unless a request to it is already in flight."""
-        peers, waiting = self._replicas.peers, self._waiting.get(broker)
+        peers = self._replicas.peers
+        waiting = self._waiting.get(broker)
         if peers is None or not waiting or broker in self._sending:
             return
         del self._waiting[broker]

@@ -143,7 +143,8 @@ class TransactionalAppend:
     def ask(self) -> None:
         """Ask the coordinator to verify or add the partitions of the batches that are waiting for it."""
         self.gathering = False
-        gathered, self._gathered = self._gathered, {}
+        gathered = self._gathered
+        self._gathered = {}
         coordinator = self._admissions.coordinator
         for producer, held in gathered.items():
             caller = ProducerIdAndEpoch(*producer)
@@ -164,11 +165,13 @@ class TransactionalAppend:
         """Append or reject each held batch according to the coordinator's response, and report the outcome."""
         all_open = self._admissions.coordinator.is_open(self._name, caller, *partitions)
         for batch in held:
-            partition, records = batch.partition, batch.records
+            partition = batch.partition
+            records = batch.records
             self._admissions.release(partition, caller.producer_id)
             outcome = self._outcome(caller, batch, answer, all_open=all_open)
             if isinstance(outcome, Refusal) and partition.refused is not None:
-                topic, producers = self._key_of(partition), partition.log.producers
+                topic = self._key_of(partition)
+                producers = partition.log.producers
                 partition.refused.note(topic, partition.index, records, outcome.code, producers)
             batch.then(outcome, records)
 
@@ -176,8 +179,11 @@ class TransactionalAppend:
         self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors, *, all_open: bool
     ) -> AppendOutcome:
         """Append a held batch if the coordinator accepted it and it is still valid, or return the error."""
-        partition, records, where = held.partition, held.records, held.where
-        producers, refused = partition.log.producers, partition.refused
+        partition = held.partition
+        records = held.records
+        where = held.where
+        producers = partition.log.producers
+        refused = partition.refused
         error = answer[where] if isinstance(answer, dict) else answer
         if not error and not (all_open or self._admissions.coordinator.is_open(self._name, caller, where)):
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction ended while this batch waited

@@ -30,7 +30,8 @@ class ProducerIdManager:
 
     def _on_block_allocated(self, block: range | Refusal) -> None:
         """Give ids from a new block to the waiting callers, or pass the allocation error to all of them."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         if isinstance(block, Refusal):
             for pending in waiting:
                 pending.complete(block)

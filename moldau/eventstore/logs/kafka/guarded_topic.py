@@ -23,7 +23,8 @@ from moldau.core.protocol.messages.produce import ProduceRequest, ProduceRespons
 from moldau.core.protocol.mirrors import FORCED_EPOCH
 from moldau.eventstore.errors import StoreError
 
-CONDITION, KEY_VERSION = "moldau.append.condition", "key-version"
+CONDITION = "moldau.append.condition"
+KEY_VERSION = "key-version"
 
 _TOPIC = 2  # ConfigResource type
 _SETTINGS = [

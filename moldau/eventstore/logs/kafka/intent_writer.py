@@ -239,7 +239,8 @@ class IntentWriter:
 
     async def close(self) -> None:
         """Stop writing, and fail the waiting calls. Their writes may or may not be stored."""
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         for request in list(self._waiting):
             self._settle(request, StoreError("the store was closed during a write, which may or may not be stored"))
         if task is not None and not task.done():

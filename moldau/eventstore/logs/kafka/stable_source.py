@@ -21,7 +21,8 @@ class StableSource:
     """
 
     def __init__(self, log: EventLog, topic: AsyncTopic, queue: TurnQueue) -> None:
-        self.partitions, self.identity = log.partitions, log.identity
+        self.partitions = log.partitions
+        self.identity = log.identity
         self.end = log.end
         self.deleted_since = log.deleted_since
         self.partition_of = log.partition_of
@@ -61,7 +62,8 @@ class StableSource:
 
         If the wait is long, try to abort the transaction. Raise StoreError if it stays open.
         """
-        clock, queue = asyncio.get_running_loop().time, self._queue
+        clock = asyncio.get_running_loop().time
+        queue = self._queue
         started = since = clock()
         while True:
             page = await self._log.fetch(partition, offset, POLL_MS / 1000)

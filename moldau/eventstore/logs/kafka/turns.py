@@ -28,7 +28,8 @@ SUFFIX = "-turns"
 CONFIGS = {"cleanup.policy": "delete", "retention.ms": "3600000", "segment.ms": "3600000"}
 POLL_MS = 250
 
-_TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS = "transaction.timeout.ms", 10_000
+_TIMEOUT_SETTING = "transaction.timeout.ms"
+_DEFAULT_TIMEOUT_MS = 10_000
 _PATIENCE = 0.3  # A writer that blocks others is aborted after this fraction of the transaction timeout.
 # Processes often die together. So after one writer was aborted, the wait for each further writer is shortened by this
 # factor.
@@ -70,7 +71,8 @@ class TurnQueue(AsyncTopic):
         """
         clock = asyncio.get_running_loop().time
         started = since = clock()
-        head, patience_s = -1, self.patience_s
+        head = -1
+        patience_s = self.patience_s
         # Skip the wait if this writer also had the previous turn. Exactly one offset then lies between its two queue
         # entries: the marker that ended its previous transaction.
         is_first = ticket in (0, self._last_turn + 2)
@@ -78,10 +80,12 @@ class TurnQueue(AsyncTopic):
             if clock() - started > self.timeout_ms / 1000:
                 raise Interrupted(f"other writers blocked the write queue {self.name} for {clock() - started:.0f} s")
             if head != (stable := await self.end(0)):
-                head, since = stable, clock()
+                head = stable
+                since = clock()
             elif head < ticket and clock() - since >= patience_s:
                 await self.evict(head)
-                since, patience_s = clock(), self.patience_s * _NEXT_PATIENCE
+                since = clock()
+                patience_s = self.patience_s * _NEXT_PATIENCE
         self._last_turn = ticket
 
     async def _is_stable(self, offset: int) -> bool:

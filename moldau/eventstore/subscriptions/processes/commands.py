@@ -126,7 +126,8 @@ class CommandKeys:
 
 def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
     """Map each renamed command class to its stored old name. Raise NeedsOperator if that is ambiguous."""
-    gone, new = [label for label in labels if label not in names], [name for name in names if name not in labels]
+    gone = [label for label in labels if label not in names]
+    new = [name for name in names if name not in labels]
     renames = dict(zip(new, gone, strict=False))
     if renames and len(gone) + len(new) > 2 and [renames.get(name, name) for name in names] != labels:
         raise NeedsOperator(
@@ -170,7 +171,8 @@ class CommandSender:
                     raise _Rejected(error) from None
                 raise
 
-        store, id = self.store_of(sent), self._id(key, sent)
+        store = self.store_of(sent)
+        id = self._id(key, sent)
         log = store.parts.log
         try:
             committed = await store.atomically(handle, id=id)
@@ -186,7 +188,8 @@ class CommandSender:
 
         The outcome can still be a success, because another host may already have sent the command successfully.
         """
-        log, id = self.store_of(sent).parts.log, self._id(key, sent)
+        log = self.store_of(sent).parts.log
+        id = self._id(key, sent)
         record = EncodedEvent(RECEIPT_TYPE, msgspec.json.encode(_Receipt({}, reason, digest(correlation_id))))
         with suppress(Conflict):
             await log.commit([StreamWrite(receipt_name(log.partition_of(id), id), 0, [record])], {}, id)

@@ -68,13 +68,15 @@ class StepHistory:
             whole = decode_step(first).trigger
             if not whole.is_split and head.step.keeps(first.version) and await self._is_step_of(first, trigger):
                 return None
-        result, is_known = Unhandled(trigger.id), False
+        result = Unhandled(trigger.id)
+        is_known = False
         while result.id != head.absent_id and (record := await self.log.find(id, result.id)):
             if await self._is_step_of(record, trigger):
                 if head.step.keeps(record.version):
                     return None
                 undone = decode_step(record)
-                result, is_known = Unhandled(result.id, undone.key, undone.command_names), True
+                result = Unhandled(result.id, undone.key, undone.command_names)
+                is_known = True
             key = result.key if is_known else digest(trigger.id, trigger.digest)
             result = result._replace(id=digest(result.id), key=key)
         return result

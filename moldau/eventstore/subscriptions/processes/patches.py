@@ -33,12 +33,14 @@ def make_patch(old: str, new: str) -> str:
             continue
         first = stop = candidates[bisect_left(candidates, copied) % len(candidates)]
         while done < len(target) and stop < len(source) and source[stop] == target[done]:
-            done, stop = done + 1, stop + 1
+            done = done + 1
+            stop = stop + 1
         if starts[stop] - starts[first] < _COPY_CHARS_MIN:
             text += source[first:stop]
         else:
             patch += "".join(text), (starts[first], starts[stop])
-            text, copied = [], stop
+            text = []
+            copied = stop
     return msgspec.json.encode([piece for piece in (*patch, "".join(text)) if piece]).decode()
 
 

@@ -183,7 +183,8 @@ class ProcessRules(Generic[S]):
         state = self._json.decode(data)
         current = self._json.encode(state)
         if current != data:
-            old, new = msgspec.json.decode(data), msgspec.json.decode(current)
+            old = msgspec.json.decode(data)
+            new = msgspec.json.decode(current)
             if not _has_fields(old, new) or (needs_all_fields and not _has_fields(new, old)):
                 raise JsonMismatch("the stored fields differ from the fields of the state's type")
         return state
@@ -210,7 +211,8 @@ class ProcessRules(Generic[S]):
 
     def _call(self, handler: Callable[..., object], process: Process[S], *arguments: object) -> list[Sent]:
         """Call a handler, validate its result and new timeouts, and return the commands that it sent."""
-        before, timeouts = len(process.commands), set(process.timeouts)
+        before = len(process.commands)
+        timeouts = set(process.timeouts)
         if sync_result(handler(process, *arguments), "a handler") is not None:
             raise TypeError("a process manager's handler must return nothing: use process.send() and process.state")
         if process.finished:

@@ -214,7 +214,8 @@ class StepLog:
 
     async def append(self, id: str, step: Step, version: int, record_id: str = "") -> int:
         """Append a step after `version`, and return the new version. Raise Overtaken if another host was first."""
-        stream, record_id = self.stream(id), record_id or new_id()
+        stream = self.stream(id)
+        record_id = record_id or new_id()
         await self._basis.verify()
         try:
             offset = await self._log.append(stream, [encode_step(step)], version, record_id)

@@ -243,8 +243,10 @@ class ProcessSteps:
 
         The step keeps its number and time, so its commands and timeouts keep their ids.
         """
-        old, rest = await self.records.at(id, last.redo[0]), last.redo[1:]
-        step, unhandled = self._next_step(head, old.trigger), await self._history.unhandled(id, head, old.trigger)
+        old = await self.records.at(id, last.redo[0])
+        rest = last.redo[1:]
+        step = self._next_step(head, old.trigger)
+        unhandled = await self._history.unhandled(id, head, old.trigger)
         if step is None or unhandled is None:
             skipped = structs.replace(carried(last, head.version), discarded=True, redo=rest)
             await self.records.append(id, skipped, head.version)
@@ -313,7 +315,8 @@ class ProcessSteps:
         if (last := head.step) is None:
             is_void = trigger.timeout or head.is_shrunk
             return None if is_void else Step(1, trigger, self.clock(), verified=self._verified)
-        timeout, now = last.timeouts.get(trigger.timeout), self.clock()
+        timeout = last.timeouts.get(trigger.timeout)
+        now = self.clock()
         if last.finished or (trigger.timeout and (timeout is None or timeout.step != trigger.version)):
             return None
         if timeout is not None:
@@ -321,7 +324,8 @@ class ProcessSteps:
             # undone step had set.
             if timeout.digest and trigger.digest not in (0, timeout.digest):
                 return None
-            now, trigger = max(now, timeout.due), structs.replace(trigger, digest=timeout.digest)
+            now = max(now, timeout.due)
+            trigger = structs.replace(trigger, digest=timeout.digest)
         events = last.newest_events.values()
         return structs.replace(
             carried(last, head.version),
@@ -353,7 +357,8 @@ class ProcessSteps:
         self, id: str, step: Step, head: Head, record_id: str, event: Revealed | None, schedule: Schedule
     ) -> None:
         """Run a step to completion: call its handler, send its commands, schedule timeouts and store the state."""
-        version, is_new = head.version, step is not head.step
+        version = head.version
+        is_new = step is not head.step
         state, before = await self._state(id, step, version)
         subjects = set(before.subjects)
         # Store the initial state if it has generated defaults, so that a repeat of the step gets the same values.
@@ -485,10 +490,13 @@ class ProcessSteps:
         if text.json and step.markers == self._markers:
             with suppress(ValueError):  # If the state's type has changed, rebuild the state below.
                 return self.rules.decode_state(text.json.encode(), needs_all_fields=step.was_rebuilt), text
-        process, subjects = self.rules.start(id), set[str]()
+        process = self.rules.start(id)
+        subjects = set[str]()
         async for at, earlier in self.records.read(id, 0, version if step.done or step.number > 1 else 0):
             if earlier.done and not earlier.discarded and step.keeps(at):
-                process.now, process.commands, process.finished = earlier.now, [], False
+                process.now = earlier.now
+                process.commands = []
+                process.finished = False
                 try:
                     await self._trigger(process, earlier, None, subjects)
                 except Exception:

@@ -106,7 +106,8 @@ class ProcessPartition(Handling):
         Each workflow instance that has run since the checkpoint is checked now. The check cannot wait for the
         instance's next event, because there may never be one.
         """
-        steps, checked = self._steps, set[str]()
+        steps = self._steps
+        checked = set[str]()
         steps.is_recovering |= start.follows_loss
         await self._reminders.refresh()
         covered = {
@@ -176,7 +177,8 @@ class ProcessPartition(Handling):
             await table.refresh()
         holds = [hold for table in self._backlogs for hold in table.values() if isinstance(hold, Hold)]
         self._held = {hold.process for hold in holds}
-        held_all, self._holds_all = self._holds_all, any(map(self._may_be_of_any_process, holds))
+        held_all = self._holds_all
+        self._holds_all = any(map(self._may_be_of_any_process, holds))
         if self._holds_all:
             if not held_all:
                 logger.error(
@@ -195,7 +197,8 @@ class ProcessPartition(Handling):
         """
         if (name := hold.unrouted_type) is None:
             return False
-        codec, rules = self._steps.parts.codec, self._steps.rules.event_rules
+        codec = self._steps.parts.codec
+        rules = self._steps.rules.event_rules
         known = None if name in codec.upcast else codec.class_of(name)
         return any(rule.correlate is not None for cls, rule in rules.items() if known in (None, cls))
 

@@ -104,7 +104,8 @@ class _AvroExample:
     def _logical(self, type_: AvroType, logical: str) -> str:
         """Return the example text for a logical type, such as a decimal or a date."""
         if logical == "decimal":
-            precision, scale = type_.properties["precision"], type_.properties.get("scale", 0)
+            precision = type_.properties["precision"]
+            scale = type_.properties.get("scale", 0)
             self._budget.spend(scale)
             whole = "1" if precision > scale else "0"
             return f"{whole}.{'5'.ljust(scale, '0')}" if scale else whole

@@ -86,7 +86,8 @@ class _AvroComparison:
                     is_own = reason.kind == "TYPE_MISMATCH" and reason.field == place.field
                     yield reason._replace(written=whole) if is_own else reason
             return
-        written, read = excerpt(writer.label), excerpt(reader.label)
+        written = excerpt(writer.label)
+        read = excerpt(reader.label)
         match reader:
             case AvroUnion():
                 yield from self._compare_union(reader, writer, place)
@@ -109,7 +110,8 @@ class _AvroComparison:
                 return
             if branch.kind == writer.kind:
                 causes = reasons
-        written, offered = excerpt(writer.label), excerpt(", ".join(branch.label for branch in reader.branches), 200)
+        written = excerpt(writer.label)
+        offered = excerpt(", ".join(branch.label for branch in reader.branches), 200)
         why = f"the data may have {written}, but no branch of the union [{offered}] can read that type"
         yield place.difference("MISSING_UNION_BRANCH", why, written, offered)._replace(causes=tuple(causes))
 

@@ -91,7 +91,8 @@ def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[in
     """
     count, position = codec.read_long(data, position)
     if count < 0:
-        count, position = -count, codec.read_long(data, position)[1]
+        count = -count
+        position = codec.read_long(data, position)[1]
     if empty_left is not None:
         empty_left[0] -= count
     if count > len(data) - position if empty_left is None else empty_left[0] < 0:

@@ -82,7 +82,8 @@ def _load_big_decimal(data: bytes) -> Decimal:
 
 
 def _store_big_decimal(value: Any) -> bytes:
-    number, out = values.as_decimal(value), bytearray()
+    number = values.as_decimal(value)
+    out = bytearray()
     scale = values.scale_of(number)
     codec.write_bytes(values.twos_complement(values.unscaled_of(number, scale)), out)
     codec.write_long(scale, out)
@@ -90,7 +91,8 @@ def _store_big_decimal(value: Any) -> bytes:
 
 
 def _decimal_storer(type_: AvroType) -> Conversion:
-    precision, scale = type_.properties["precision"], type_.properties.get("scale", 0)
+    precision = type_.properties["precision"]
+    scale = type_.properties.get("scale", 0)
 
     def store(value: Any) -> bytes:
         number = values.as_decimal(value)

@@ -65,7 +65,8 @@ class TypedAvroWriter(AvroCodec):
             if value is None and nulls:  # Fast path: in a record with many fields, most are usually null.
                 return write_long(nulls[0][0], out)
             if type(value) is UnionValue:
-                candidates, value = by_label.get(value.branch, []), value.value
+                candidates = by_label.get(value.branch, [])
+                value = value.value
             elif len(others) > 1 and isinstance(value, dict):
                 candidates = sorted(others, key=lambda entry: _distance(entry[1], value))
             else:

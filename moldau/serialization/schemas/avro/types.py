@@ -73,7 +73,8 @@ class AvroType:
 
     def _holds_decimals(self) -> bool:
         """Return whether the decimal's precision and scale are valid for this type."""
-        precision, scale = self.properties.get("precision"), self.properties.get("scale", 0)
+        precision = self.properties.get("precision")
+        scale = self.properties.get("scale", 0)
         if type(precision) is not int or type(scale) is not int:
             return False
         most = (

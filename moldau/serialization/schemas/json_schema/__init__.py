@@ -48,7 +48,8 @@ class JsonSchema:
     @limit_recursion
     def formatted(self, form: str) -> str:
         """Return the schema's text. The form "resolved" embeds the referenced schemas as definitions."""
-        contents, others = self.document.contents, self.document.others
+        contents = self.document.contents
+        others = self.document.others
         if form != "resolved" or not others or not isinstance(contents, dict):
             return self.text
         key = "$defs" if self.document.is_new else "definitions"

@@ -110,7 +110,8 @@ class _JsonSchemaComparison:
     def flat(self, nodes: Iterable[SchemaNode]) -> list[SchemaNode] | None:
         """Expand references and `allOf` into a flat list of schemas. Return None if one of them is `false`."""
         leaves: dict[int, SchemaNode] = {}
-        waiting, seen = list(nodes)[::-1], set()
+        waiting = list(nodes)[::-1]
+        seen = set()
         while waiting:
             node = waiting.pop()
             if node.schema is False:
@@ -271,8 +272,10 @@ class _ReaderConstraints:
         # If `enum` or `const` lists the writer's values, the smallest and largest value act as bounds.
         schemas = [leaf.schema for leaf in self.leaves]
         schemas += [{"minimum": min(numbers), "maximum": max(numbers)}] if numbers else []
-        least, most = constraints.lower(self._schema), constraints.upper(self._schema)
-        lowers, uppers = filter(None, map(constraints.lower, schemas)), filter(None, map(constraints.upper, schemas))
+        least = constraints.lower(self._schema)
+        most = constraints.upper(self._schema)
+        lowers = filter(None, map(constraints.lower, schemas))
+        uppers = filter(None, map(constraints.upper, schemas))
         if least is not None and not any(bound >= least for bound in lowers):
             yield self._difference("MINIMUM_INCREASED", f"the data may have numbers below {least[0]}", read=least[0])
         if most is not None and not any(
@@ -304,7 +307,8 @@ class _ReaderConstraints:
             if name not in self._types:
                 continue
             sizes = [len(value) for value in self._values or () if constraints.type_of(value) == name]
-            minimums, maximums = self._written(least), self._written(most)
+            minimums = self._written(least)
+            maximums = self._written(most)
             if sizes:
                 minimums.append(min(sizes))
                 maximums.append(max(sizes))
@@ -343,7 +347,8 @@ class _ReaderConstraints:
         """Return whether every array of the writer satisfies the reader's `contains` and its bounds."""
         wanted = self.part.at(self._schema["contains"])
         least, most = _contains_range(self.part)
-        has_enough, has_few = least == 0, most == math.inf
+        has_enough = least == 0
+        has_few = most == math.inf
         for leaf in self.leaves:
             if "contains" not in leaf.schema:
                 continue
@@ -416,7 +421,8 @@ class _ReaderConstraints:
         Another branch overlaps if all its values of some type, for example all its strings, also match the branch
         `fitting`. Such values match two branches, which `oneOf` forbids.
         """
-        comparison, reader = self.comparison, branches[fitting]
+        comparison = self.comparison
+        reader = branches[fitting]
         _, accepted = comparison.discriminators_of(reader)
         return any(
             index != fitting

@@ -112,7 +112,8 @@ def _bound(schema: dict[str, Any], inclusive: str, exclusive: str, stricter: Any
 
     In draft 4, the exclusive keyword is a boolean that makes the other keyword's limit exclusive.
     """
-    limit, beyond = schema.get(inclusive), schema.get(exclusive)
+    limit = schema.get(inclusive)
+    beyond = schema.get(exclusive)
     if beyond is None or isinstance(beyond, bool):
         return None if limit is None else (limit, bool(beyond))
     if limit is None or stricter(limit, beyond) == beyond:
@@ -177,7 +178,8 @@ def has_applicators(schema: dict[str, Any]) -> bool:
 
 def matching(schema: dict[str, Any], name: str) -> tuple[list[Any], bool]:
     """Return the `patternProperties` schemas that match `name`, and whether any pattern could not be evaluated."""
-    schemas, unsure = [], False
+    schemas = []
+    unsure = False
     for source, inner in schema.get("patternProperties", {}).items():
         pattern = compiled(source)
         if pattern is None:

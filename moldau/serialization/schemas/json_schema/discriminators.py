@@ -98,7 +98,8 @@ def _rejects(reader: PropertyValues, data: PropertyValues) -> bool:
 
 def _values(schema: dict[str, Any]) -> PropertyValues:
     """Return a property's allowed JSON types and values. The values are known only if the schema enumerates them."""
-    types, listed = constraints.named_types(schema), constraints.listed(schema)
+    types = constraints.named_types(schema)
+    listed = constraints.listed(schema)
     if listed is None:
         return PropertyValues(types, None)
     possible = [value for value in listed if constraints.type_of(value) in types]

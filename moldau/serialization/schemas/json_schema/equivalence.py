@@ -39,7 +39,8 @@ class SchemaEquivalence:
 
     def same_keyword(self, one: SchemaNode, other: SchemaNode, key: str) -> bool:
         """Return whether a keyword that both schemas have means the same in them."""
-        first, second = one.at(one.schema[key]), other.at(other.schema[key])
+        first = one.at(one.schema[key])
+        second = other.at(other.schema[key])
         if key in REF_KEYWORDS and isinstance(first.schema, str) and isinstance(second.schema, str):
             return self.same(one.target(first.schema), other.target(second.schema))
         if key in _VALUES:

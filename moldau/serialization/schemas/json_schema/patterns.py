@@ -67,14 +67,16 @@ class SchemaPattern:
     def examples(self, length_max: int) -> Iterator[str]:
         """Yield strings that match the pattern, shortest first and at most one of each length."""
         alphabet = string.ascii_lowercase + "1" + string.printable + self._source
-        texts, cost = {0: ""}, 0
+        texts = {0: ""}
+        cost = 0
         for _ in range(length_max + 1):
             after: dict[int, str] = {}
             waiting = list(texts)
             # `waiting` grows during the loop. Assertions such as anchors are ignored here, because `search` checks them
             # on the finished text.
             for index in waiting:
-                step, text = self._steps[index], texts[index]
+                step = self._steps[index]
+                text = texts[index]
                 if step.kind == "match" and self.search(text):
                     yield text
                 elif step.test is None:
@@ -83,7 +85,8 @@ class SchemaPattern:
                     waiting += fresh
                 elif character := next(filter(step.test, alphabet), ""):
                     after.setdefault(step.to[0], text + character)
-            texts, cost = after, cost + len(waiting)
+            texts = after
+            cost = cost + len(waiting)
             if not texts or cost > limits.MAX_PATTERN_STEPS:
                 return
 
@@ -107,7 +110,8 @@ class SchemaPattern:
 
         Return the steps that need a character next, and whether the pattern has matched.
         """
-        seen, stack = set(threads), list(threads)
+        seen = set(threads)
+        stack = list(threads)
         waiting: list[NfaStep] = []
         while stack:
             step = self._steps[stack.pop()]
@@ -241,10 +245,12 @@ class _PatternCompiler:
         """Compile a group or a lookahead, after its opening parenthesis."""
         if self._take("?=") or self._take("?!"):
             kind = "ahead" if self._source[self._position - 1] == "=" else "not ahead"
-            outer, self._steps = self._steps, []
+            outer = self._steps
+            self._steps = []
             self._alternatives()
             self._add(NfaStep("match"))
-            inner, self._steps = SchemaPattern(self._steps, self._source), outer
+            inner = SchemaPattern(self._steps, self._source)
+            self._steps = outer
             self._add(NfaStep(kind, (len(self._steps) + 1,), inner=inner))
         else:
             if self._take("?<"):

@@ -38,7 +38,8 @@ class _ProtobufComparison:
     """Compares a reader's Protobuf file ("ours") with a writer's ("theirs")."""
 
     def __init__(self, reader: LinkedFile, writer: LinkedFile) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._ours, self._theirs = messages(reader.files), messages(writer.files)
         self._packages = [
             sorted({f".{file.package}." for file in side.files.values() if file.package}, key=len, reverse=True)
@@ -48,9 +49,11 @@ class _ProtobufComparison:
 
     def differences(self) -> Iterator[SchemaDifference]:
         """Yield the incompatibilities in all messages of the writer's file, and in the messages they use."""
-        package, before = self._reader.file.package, self._writer.file.package
+        package = self._reader.file.package
+        before = self._writer.file.package
         if package != before:
-            written, read = repr(excerpt(before)), repr(excerpt(package))
+            written = repr(excerpt(before))
+            read = repr(excerpt(package))
             why = f"the package is {written} in the data and {read} in this schema; keep the package"
             yield SchemaDifference("PACKAGE_CHANGED", "#/", why, "", written, read)
         theirs, ours = (messages({"": side.file}) for side in (self._writer, self._reader))
@@ -122,8 +125,10 @@ class _ProtobufComparison:
 
         Otherwise queue the type for a later comparison.
         """
-        ours, theirs = self._ours[field.type_name], self._theirs[before.type_name]
-        new, old = self._short(field.type_name, 0), self._short(before.type_name, 1)
+        ours = self._ours[field.type_name]
+        theirs = self._theirs[before.type_name]
+        new = self._short(field.type_name, 0)
+        old = self._short(before.type_name, 1)
         if ours.options.map_entry != theirs.options.map_entry or (not ours.options.map_entry and new != old):
             why = (
                 f"{excerpt(field.name)} is {excerpt(old)} in the data and {excerpt(new)} in this schema; "

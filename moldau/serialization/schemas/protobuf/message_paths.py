@@ -101,7 +101,8 @@ class MessagePaths:
 
         If both or neither fit, return the first, and warn once for each message type.
         """
-        likelier, other = candidates[0], candidates[-1]
+        likelier = candidates[0]
+        other = candidates[-1]
         if len(candidates) == 1:
             return likelier
         fits = _fits(likelier, data)
@@ -123,7 +124,8 @@ class MessagePaths:
 
     def _name_at(self, path: Sequence[int], counting: Counting) -> str:
         """Return the full name of the message at these indexes, or "" if there is none."""
-        messages, name = self._file.message_type, self._file.package
+        messages = self._file.message_type
+        name = self._file.package
         for index in path:
             messages = _counted(messages, counting)
             if not 0 <= index < len(messages) or messages[index].options.map_entry:

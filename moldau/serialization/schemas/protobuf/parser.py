@@ -208,7 +208,9 @@ class _ProtoParser:
     def _group(self, field: Any, nested: Any) -> None:
         """Parse a proto2 group, which declares both a field and a nested message."""
         name = self._tokens.name()
-        field.name, field.type, field.type_name = name.lower(), Field.TYPE_GROUP, name
+        field.name = name.lower()
+        field.type = Field.TYPE_GROUP
+        field.type_name = name
         self._number_and_options(field)
         self._message(nested.add(name=name))
 

@@ -155,7 +155,8 @@ class _ProtoPrinter:
         return options + self._options(field.options)
 
     def _enum(self, enum: Any) -> Iterator[str]:
-        values, members = [], list(enum.value)
+        values = []
+        members = list(enum.value)
         if self.sort:  # keep the first value in place, because it is the enum's default
             members[1:] = sorted(members[1:], key=lambda value: (value.number, value.name))
         for value in members:
@@ -167,7 +168,8 @@ class _ProtoPrinter:
 
     def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
         """Yield the `reserved` statements of a Protobuf message or enum."""
-        ranges, names = list(holder.reserved_range), list(holder.reserved_name)
+        ranges = list(holder.reserved_range)
+        names = list(holder.reserved_name)
         if self.sort:
             ranges.sort(key=lambda span: span.start)
             names.sort()

@@ -37,7 +37,8 @@ class ProtoTokens:
         self._index = 0
 
     def _split(self) -> list[ProtoToken]:
-        tokens, position = [], 0
+        tokens = []
+        position = 0
         while position < len(self._text):
             match = _TOKEN.match(self._text, position)
             if match is None:
@@ -121,7 +122,8 @@ class ProtoTokens:
     def block(self) -> str:
         """Consume a block in braces, and return its content with the whitespace collapsed."""
         self.expect("{")
-        start, depth = self.next.at, 1
+        start = self.next.at
+        depth = 1
         while depth:
             token = self.take()
             if not token.kind:

@@ -64,7 +64,8 @@ class TypedMessageReader:
     def __call__(self, data: bytes, start: int) -> Any:
         """Decode a Protobuf payload, whose leading indexes select the message type, into a Python value."""
         if data[start : start + 1] == b"\0":
-            path, start = (0,), start + 1
+            path = (0,)
+            start = start + 1
         else:
             data = data[start:]
             indexes, start = codec.read_indexes(data)
@@ -144,7 +145,8 @@ class TypedMessageReader:
 class _FieldMismatch(Exception):
     def __init__(self, path: str, problem: str) -> None:
         super().__init__(f"{path}: {problem}")
-        self.path, self.problem = path, problem
+        self.path = path
+        self.problem = problem
 
 
 def typed_writer(linked: LinkedFile, name: str) -> Callable[[Any], bytes]:
@@ -204,7 +206,8 @@ def _set(message: Any, field: Any, value: Any) -> None:
     if oneof is not None and (other := message.WhichOneof(oneof.name)):
         raise ValueError(f"{other} is set too, but the oneof {oneof.name} allows only one field")
     if is_map(field):
-        entry, target = field.message_type.fields_by_name["value"], getattr(message, field.name)
+        entry = field.message_type.fields_by_name["value"]
+        target = getattr(message, field.name)
         for key, item in _expect(value, Mapping, "a dict").items():
             if entry.message_type is None:
                 target[key] = _scalar(entry, item)

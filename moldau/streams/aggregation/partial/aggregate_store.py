@@ -43,7 +43,8 @@ class AggregateView:
 
     def windows(self) -> list[int]:
         """Return the sorted starts of the windows that are not retired. The list is cached, so do not modify it."""
-        windows, known = self._windows, self._sorted
+        windows = self._windows
+        known = self._sorted
         if known is None or known[0] is not windows:
             known = self._sorted = windows, sorted(window for window in windows if window not in self.retired)
         return known[1]
@@ -268,7 +269,8 @@ class AggregateStore(AggregateView):
         """Make the current state visible to queries, and update the memory usage."""
         self._set_changed(False)
         visible = {window: layers for window, layers in self._windows.items() if window not in self.retired}
-        self.view._windows, self.view._sorted = visible, None
+        self.view._windows = visible
+        self.view._sorted = None
         self.memory_bytes = sum(map(LayeredFrame.memory_bytes, self._windows.values()))
 
     def spill(self) -> None:
@@ -316,7 +318,8 @@ def _less(bound: pl.DataFrame) -> pl.Expr:
     """Return an expression for whether a row sorts before the single row of `bound`. Null sorts first."""
     less = pl.lit(False)
     for column in reversed(bound.get_columns()):
-        cell, value = pl.col(column.name), pl.lit(column).first()
+        cell = pl.col(column.name)
+        value = pl.lit(column).first()
         less = (cell < value).fill_null(not column.null_count()) | (cell.eq_missing(value) & less)
     return less
 

@@ -170,7 +170,8 @@ class CombinedPartitions:
     def emit_early(self) -> None:
         """Emit the early results that the partitions have deferred in this commit."""
         if self._early_places:
-            places, self._early_places = self._early_places, []
+            places = self._early_places
+            self._early_places = []
             self._emit(None, self._window_rows(places, self._early_starts))
 
     def _window_rows(self, places: Iterable[_Place], starts: Mapping[int, set[int]] | None = None) -> pl.DataFrame:

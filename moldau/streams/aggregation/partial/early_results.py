@@ -53,12 +53,15 @@ class ChangedGroups:
         """Return and forget the changed keys if all of them are held as tuples. Otherwise return an empty list."""
         if self._changed or self.has_all:
             return []
-        keys, self._tuples = list(self._tuples), {}
+        keys = list(self._tuples)
+        self._tuples = {}
         return keys
 
     def take(self) -> list[pl.DataFrame] | None:
         """Return and forget the changed keys. None means that all groups count as changed."""
         self._convert_tuples()
         changed = None if self.has_all else self._changed
-        self._changed, self._count, self.has_all = [], 0, False
+        self._changed = []
+        self._count = 0
+        self.has_all = False
         return changed

@@ -51,7 +51,8 @@ def sum_values(values: pl.Series, groups: Numbers, count: int) -> ExactSums:
     if values.dtype.is_float():
         return _sums(cells.to_numpy(), groups, count, {})
     if isinstance(values.dtype, pl.Decimal):
-        totals, unit = [0] * count, 10**values.dtype.scale
+        totals = [0] * count
+        unit = 10**values.dtype.scale
         for group, cell in zip(groups.tolist(), cells.to_list(), strict=True):
             totals[group] += cell
         return _sums(np.empty(0), groups[:0], count, {at: Fraction(total, unit) for at, total in enumerate(totals)})
@@ -61,8 +62,10 @@ def sum_values(values: pl.Series, groups: Numbers, count: int) -> ExactSums:
 
 def merge_sums(sums: ExactSums, groups: Numbers, count: int) -> ExactSums:
     """Add exact sums into `count` groups. `groups` holds the group number of each sum."""
-    nearest, sizes = sums.nearest.to_numpy(), sums.remainders.bin.size().fill_null(0).to_numpy()
-    is_double, is_text = sizes == _DOUBLE.size, sizes > _DOUBLE.size
+    nearest = sums.nearest.to_numpy()
+    sizes = sums.remainders.bin.size().fill_null(0).to_numpy()
+    is_double = sizes == _DOUBLE.size
+    is_text = sizes > _DOUBLE.size
     fractions: dict[int, Fraction] = {}
     for group, text in zip(groups[is_text].tolist(), sums.remainders.filter(is_text).to_list(), strict=True):
         fractions[group] = fractions.get(group, 0) + Fraction(text.decode())
@@ -93,13 +96,16 @@ def _sums(terms: Floats, groups: Numbers, count: int, fractions: dict[int, Fract
 
     `groups` holds the group number of each term. `fractions` holds additional terms by group number.
     """
-    is_finite, is_usual = np.isfinite(terms), np.abs(terms) < _HUGE
+    is_finite = np.isfinite(terms)
+    is_usual = np.abs(terms) < _HUGE
     high, low, needs_fraction = _double_sums(np.where(is_usual, terms, 0.0), groups, count)
     needs_fraction[groups[~is_usual]] = needs_fraction[list(fractions)] = True
     if not is_finite.all():
         special = np.bincount(groups[~is_finite], terms[~is_finite], count)
         is_special = special != 0
-        high[is_special], low[is_special], needs_fraction[is_special] = special[is_special], 0.0, False
+        high[is_special] = special[is_special]
+        low[is_special] = 0.0
+        needs_fraction[is_special] = False
     remainders = np.full(count, None, object)
     remainders[low != 0] = low[low != 0].astype("<f8").view("V8").astype(object)
     if needs_fraction.any():
@@ -119,7 +125,9 @@ def _double_sums(terms: Floats, groups: Numbers, count: int) -> tuple[Floats, Fl
     Each iteration splits all terms into high and low bits, at the same bit position. The high parts have so few bits
     that they add up exactly. The low parts are the terms of the next iteration.
     """
-    high, low, is_inexact = np.zeros(count), np.zeros(count), np.zeros(count, np.bool_)
+    high = np.zeros(count)
+    low = np.zeros(count)
+    is_inexact = np.zeros(count, np.bool_)
     while largest := float(np.abs(terms).max(initial=0)):
         cut = math.ldexp(1, math.frexp(largest)[1] + (len(terms) + 2).bit_length())
         leading = (cut + terms) - cut

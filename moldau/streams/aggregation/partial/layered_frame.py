@@ -225,7 +225,8 @@ class LayeredFrame:
         self._memory_bytes = None
         if self._recent.height <= _MIN_LAYER_ROWS:
             return
-        rows, older = self._recent, list(self._older)
+        rows = self._recent
+        older = list(self._older)
         while older and older[-1].rows.height < _GROWTH_FACTOR * rows.height:
             rows = _replaced(older.pop().rows, rows, self._keys)
         if not older and self.spilled is None:

@@ -66,7 +66,8 @@ class _Run:
     def take(self, last_group: bytes) -> pl.DataFrame:
         """Remove and return the buffered rows up to and including the group `last_group`."""
         count = int((self._rows[ORDER] <= pl.Series([last_group])).sum())
-        taken, self._rows = self._rows[:count], self._rows[count:]
+        taken = self._rows[:count]
+        self._rows = self._rows[count:]
         return taken
 
 

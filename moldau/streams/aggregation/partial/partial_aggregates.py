@@ -94,7 +94,8 @@ class Aggregator:
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout = UNEDITED, *, exact_sums: bool = True) -> None:
         """Define the columns that hold an aggregation's partial results, and how they are computed and merged."""
-        self.what, self.layout = what, layout
+        self.what = what
+        self.layout = layout
         self.group = list(what.group.kinds)
         self.has_nulls = what.group.has_nulls
         self.keys = [*self.group, WINDOW]
@@ -204,7 +205,8 @@ class Aggregator:
         late = future = without_key = _NOTHING
         if not self.has_nulls and any(column.null_count() for column in groups):
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
-            without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
+            without_key = frame[ORIGIN].filter(has_null).to_numpy()
+            frame = frame.filter(~has_null)
         group = self.what.group
         # Windows that follow the wall clock are assigned later, by the aggregation's table.
         if group.window is not None and not group.window.by_clock:
@@ -212,8 +214,10 @@ class Aggregator:
             starts, in_time = assign_panes(group.fixed_window, group.grace_ms, frame[TIME].to_numpy(), times)
             if not in_time.all():
                 origins = frame[ORIGIN].to_numpy()
-                late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
-                starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
+                late = origins[~in_time & (times != FUTURE)]
+                future = origins[times == FUTURE]
+                starts = starts[in_time]
+                frame = frame.filter(pl.Series(in_time))
             windows = pl.Series(WINDOW, starts)
         else:
             windows = constant_column(WINDOW, NO_WINDOW, pl.Int64, frame.height)
@@ -411,7 +415,8 @@ class Aggregator:
         """Return the result column of the aggregate `name`. A mean is computed from the exact sum, if that is kept."""
         if (total := f"{name}\0sum") in self._float_sums and parts[total + REMAINDER].count():
             return exact_means(_sums_of(parts, total), parts[f"{name}\0count"]).alias(name)
-        aggregate, dtype = self.what.aggregates[name], self.schema.get(name)
+        aggregate = self.what.aggregates[name]
+        dtype = self.schema.get(name)
         is_plain = dtype is not None and not dtype.is_float() and not dtype.is_nested()
         if is_plain and (not aggregate.null_if_empty or parts[f"{name}\0count"].to_numpy().all()):
             return parts[name]
@@ -451,7 +456,8 @@ def _aggregated(
     """Group and aggregate `frame`. Also return, for each input row, the index of its group in the result."""
     frame = frame.hstack([row_numbers(_MEMBERS, frame.height)])
     parts = frame.group_by(by, maintain_order=in_order).agg(*columns, pl.col(_MEMBERS))
-    members, groups = parts.drop_in_place(_MEMBERS), np.empty(frame.height, np.int64)
+    members = parts.drop_in_place(_MEMBERS)
+    groups = np.empty(frame.height, np.int64)
     groups[members.explode().to_numpy()] = np.repeat(np.arange(parts.height), members.list.len().to_numpy())
     return parts, groups
 

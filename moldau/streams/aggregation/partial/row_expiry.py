@@ -53,13 +53,18 @@ class RowExpiry:
 
     def _scan(self, until: int, now_ms: int) -> list[pl.DataFrame]:
         """Return a limited number of rows last updated at or before `until`, and schedule the next scan."""
-        frames, oldest_ms, count, expired = [], now_ms, 0, 0
+        frames = []
+        oldest_ms = now_ms
+        count = 0
+        expired = 0
         for rows in self._store.slices(NO_WINDOW):
             times = rows[UPDATED].to_numpy()
             frames.append(rows.filter(pl.Series(times <= until)).head(_DELETES_MAX - expired))
             expired += frames[-1].height
             if expired == _DELETES_MAX:
                 return frames  # The next commit scans for the remaining rows.
-            oldest_ms, count = int(times[times > until].min(initial=oldest_ms)), count + rows.height
-        self._oldest_ms, self._next_scan_ms = oldest_ms, now_ms + count // _ROWS_PER_MS
+            oldest_ms = int(times[times > until].min(initial=oldest_ms))
+            count = count + rows.height
+        self._oldest_ms = oldest_ms
+        self._next_scan_ms = now_ms + count // _ROWS_PER_MS
         return frames

@@ -24,9 +24,12 @@ from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, t
 DELETED = "\0deleted"  # An optional column that is true in deletion markers, which hide older rows.
 ORDER = "\0order"  # This column has the bytes by which a row's group is sorted on disk. See `group_order`.
 
-_ROW, _WINDOW, _END = b"r", b"w", b"x"
+_ROW = b"r"
+_WINDOW = b"w"
+_END = b"x"
 # Rows are handled in slices. These are the first and the largest number of rows per slice.
-_FIRST_SLICE, _LARGEST_SLICE = 64, 1 << 14
+_FIRST_SLICE = 64
+_LARGEST_SLICE = 1 << 14
 _LENGTH = struct.Struct(">I")
 
 
@@ -64,7 +67,8 @@ class SpilledRows:
         """
         while entries := list(islice(self._disk.scan(self._prefix + after + b"\0", self._end), size)):
             order = pl.Series(ORDER, [key[len(self._prefix) :] for key, _ in entries], pl.Binary)
-            rows, after = self._decoded(value for _, value in entries).with_columns(order), order[-1]
+            rows = self._decoded(value for _, value in entries).with_columns(order)
+            after = order[-1]
             entries.clear()
             yield rows
 

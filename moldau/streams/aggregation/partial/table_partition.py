@@ -51,9 +51,11 @@ class TablePartition:
     ) -> None:
         """Set up an empty partition. `inputs` maps the input topics to their ids."""
         group = plan.what.group
-        retracts, old_values = any(map(needs_retractions, plan.step.next)), any(map(needs_old_values, plan.step.next))
+        retracts = any(map(needs_retractions, plan.step.next))
+        old_values = any(map(needs_old_values, plan.step.next))
         self.aggregator = aggregator = Aggregator(plan.what, plan.layout)
-        self.changelog, self.partition = changelog.topic, changelog.partition
+        self.changelog = changelog.topic
+        self.partition = changelog.partition
         self.state = AggregateStore(aggregator, memory)
         # Windows close as if event time had reached at least this value. A rebuild sets it, to close the windows whose
         # results were already emitted.
@@ -96,7 +98,8 @@ class TablePartition:
 
         `time` is the stream time of the source. It is used only if the input is not repartitioned.
         """
-        stored, group = self._log.restore(log, self.state), self.aggregator.what.group
+        stored = self._log.restore(log, self.state)
+        group = self.aggregator.what.group
         self.times = SourceTimes(stored.expected, stored.shown)
         if group.window is None:
             return

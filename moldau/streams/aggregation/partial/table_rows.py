@@ -75,7 +75,8 @@ class TableRows:
 
     def drop_expired(self, parts: pl.DataFrame) -> int:
         """Count the input records of these partial aggregates as dropped, and return their number."""
-        records, last = int(parts[RECORDS].sum()), parts.row(-1, named=True)
+        records = int(parts[RECORDS].sum())
+        last = parts.row(-1, named=True)
         self._policy.dropped[EXPIRED] += records
         if last[OFFSET] is not None and last[OFFSET] >= 0:  # The older format has no offset.
             self._policy.remember(EXPIRED, (self._policy.source.topic, last[PARTITION], last[OFFSET]))

@@ -64,7 +64,8 @@ class TableWindows:
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether a commit may have work even without new rows or progress."""
-        group, revisable = self._group, self._closings.revisable
+        group = self._group
+        revisable = self._closings.revisable
         if self.has_backlog or group.fixed_window.by_clock:
             return True
         if group.early_ms and now_ms // group.early_ms != self._committed_ms // group.early_ms:
@@ -76,7 +77,8 @@ class TableWindows:
 
         A new pane must also stay open. Otherwise `commit` handles it, because it may never have to be logged.
         """
-        closings, first = self._closings, pane_start(self._group.fixed_window, pane)
+        closings = self._closings
+        first = pane_start(self._group.fixed_window, pane)
         if closings.cursor is not None or first < closings.final_before:
             return False
         if first <= max(closings.revisable, default=UNKNOWN) or (closings.expired and first < closings.expired[-1][1]):
@@ -85,7 +87,8 @@ class TableWindows:
 
     def merged(self, rows: Sequence[Row], now_ms: int) -> None:
         """Note rows that were stored and logged before `commit`."""
-        window, pane_at = self._group.fixed_window, len(self._group.kinds)
+        window = self._group.fixed_window
+        pane_at = len(self._group.kinds)
         self.rules.admit(min(pane_start(window, pane) for pane in {row[pane_at] for row in rows}), now_ms)
         if self._group.early_ms:
             self._changed.add_tuples(rows)
@@ -109,12 +112,14 @@ class TableWindows:
 
     def _admitted(self, parts: pl.DataFrame, now_ms: int) -> pl.DataFrame:
         """Return the partial aggregates whose windows still accept records, and count the others as expired."""
-        window, panes = self._group.fixed_window, set(_row_counts(parts))
+        window = self._group.fixed_window
+        panes = set(_row_counts(parts))
         if gone := [pane for pane in panes if not any(map(self.rules.accepts, reversed(pane_windows(window, pane))))]:
             is_gone = parts[WINDOW].is_in(gone)
             records = self._rows.drop_expired(parts.filter(is_gone))
             self.rules.warn_expired(records, pane_start(window, min(gone)), now_ms)
-            parts, panes = parts.filter(~is_gone), panes.difference(gone)
+            parts = parts.filter(~is_gone)
+            panes = panes.difference(gone)
         if panes:
             self.rules.admit(min(pane_start(window, pane) for pane in panes), now_ms)
         self._unlogged = {pane for pane in panes if pane not in self._store}
@@ -125,7 +130,8 @@ class TableWindows:
 
         Also emit the results that are due on every change, such as revisions of closed windows.
         """
-        revisable, emitting = self._closings.revisable, []
+        revisable = self._closings.revisable
+        emitting = []
         if revisable or self._group.early_ms == 0:
             emitting = sorted(filter(self.rules.emits_changes, self._view.windows_of(parts[WINDOW])))
         # Emit each revision of a closed window separately, because it has its own headers. Adjacent open windows are

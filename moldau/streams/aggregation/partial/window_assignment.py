@@ -64,7 +64,8 @@ def has_partly_late(window: Hopping, grace_ms: int, times: Timestamps, now: Time
     is_behind = now - times > grace_ms
     if not is_behind.any():
         return False
-    times, now = times[is_behind], now[is_behind]
+    times = times[is_behind]
+    now = now[is_behind]
     panes, is_open = assign_panes(window, grace_ms, times, now)
     return bool((is_open & (panes != assign_panes(window, grace_ms, times, times)[0])).any())
 
@@ -109,7 +110,8 @@ def first_pane(window: FixedWindow, time: int) -> int:
 def _calendar_starts(window: Calendar, times: Timestamps) -> Timestamps:
     """Return the start of the calendar window of each timestamp, computing each distinct window only once."""
     ordered: Any = np.sort(times)
-    starts, at = [], 0
+    starts = []
+    at = 0
     while at < len(ordered):
         starts.append(window.start(int(ordered[at])))
         at = max(at + 1, int(np.searchsorted(ordered, window.end(starts[-1]))))

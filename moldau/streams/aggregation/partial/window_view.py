@@ -65,13 +65,15 @@ class WindowView:
 
     def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
         """Yield the rows of the given windows, combining small windows into larger frames."""
-        frames, count = [], 0
+        frames = []
+        count = 0
         for window in self._each(starts):
             frames.append(window)
             count += window.height
             if count >= _ROWS_AT_ONCE:
                 yield pl.concat(frames)
-                frames, count = [], 0
+                frames = []
+                count = 0
         if count:
             yield pl.concat(frames)
 
@@ -197,7 +199,8 @@ class HoppingView(WindowView):
         A window consists of time slices, called panes. `keys` holds (group, pane) pairs. A group is affected if `keys`
         pairs it with a pane of the window. The result has a row for each of the group's panes in the window.
         """
-        group, frames = self._aggregator.group, [self._empty]
+        group = self._aggregator.group
+        frames = [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
         groups = keys.select(group).unique()
         loaded: dict[int, pl.DataFrame] = {}
@@ -219,7 +222,8 @@ class HoppingView(WindowView):
         return self._aggregator.merge([self._empty, rows]) if rows.height else rows
 
     def unused_panes(self, since: int, before: int) -> list[int]:
-        panes, is_kept = self._reaching(since, before).tolist(), self._closings.is_kept
+        panes = self._reaching(since, before).tolist()
+        is_kept = self._closings.is_kept
         return [pane for pane in panes if not any(map(is_kept, reversed(pane_windows(self._window, pane))))]
 
 

@@ -205,7 +205,9 @@ class DynamicWindows(ABC):
         if self._waiting:
             self._context.in_pieces(self._take_singly)
             self._waiting.save()
-        time, group, retention = progress.combined, self._group, self._retention
+        time = progress.combined
+        group = self._group
+        retention = self._retention
         if self._window.by_clock:
             clock_ms = self._added_ms if self._context.clock.once else self._clock_time(now_ms)
             time = TimeProgress(clock_ms, clock_ms, ended=time.ended)
@@ -219,7 +221,9 @@ class DynamicWindows(ABC):
             self._context.in_pieces(partial(self._close_due, until, passed, now_ms))
             # If windows are still due, this commit ran out of time or memory before it could close them.
             if (unclosed := self._close_timers.first()) <= until:
-                passed, until, time = min(passed, unclosed - 1), unclosed - 1, time.held_back(FUTURE)
+                passed = min(passed, unclosed - 1)
+                until = unclosed - 1
+                time = time.held_back(FUTURE)
         self._emit_due(now_ms)
         steps = len(retention.revisable)
         retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.revise_ms, group.revise_bytes)
@@ -309,7 +313,8 @@ class DynamicWindows(ABC):
 
     def _flush_results(self) -> None:
         """Emit the buffered results, and report those that cannot be computed."""
-        results, self._results = self._results, []
+        results = self._results
+        self._results = []
         if results:
             for succeeded, frame in bisected(results, self._finished, self._fail_result):
                 self._emit(succeeded, frame)
@@ -349,7 +354,8 @@ class DynamicWindows(ABC):
         """Aggregate the buffered rows. A row is one record, or a partial session from an upstream task."""
         if not self._new:
             return
-        frame, self._new = concat_rows(self._new), []
+        frame = concat_rows(self._new)
+        self._new = []
         if LAST not in frame.columns:
             self._take(frame)
             return

@@ -82,7 +82,8 @@ class SessionCombiner:
 
         Return the batch unchanged if all its records will be dropped, or if a sum may overflow.
         """
-        frame, rest = batch.with_fields(self._what.columns), []
+        frame = batch.with_fields(self._what.columns)
+        rest = []
         keys, now = pl.DataFrame(self._keys(frame) or [frame[KEY]]), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (
             now == FUTURE
@@ -112,7 +113,8 @@ def combiner_of(node: TopologyNode, layout: ColumnLayout) -> SessionCombiner | N
     """Return a combiner if the node is a session aggregation whose input can be pre-aggregated."""
     if not isinstance(node, SessionNode):
         return None
-    what, window = node.aggregation, node.aggregation.group.window
+    what = node.aggregation
+    window = node.aggregation.group.window
     assert isinstance(window, Session)
     is_commutative = all(aggregate.traits.is_columnar for aggregate in what.aggregates.values())
     needs_records = window.by_clock or what.group.emits_each

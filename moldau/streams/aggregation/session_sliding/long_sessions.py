@@ -33,7 +33,8 @@ from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 # A session counts as long once its collected values exceed this size. They are then stored as separate entries.
 _INLINE_BYTES = 4096
 _MOVED_AT_ONCE = 1 << 14
-_VALUES, _CLOSED = b"v", b"x"
+_VALUES = b"v"
+_CLOSED = b"x"
 _ID_BYTES = 12
 _WITH_RESULTS = b"\xc1"  # Marks a snapshot that includes results. This byte never starts a msgpack value.
 
@@ -117,7 +118,8 @@ class LongSessions:
 
     def finish(self, snapshots: Sequence[bytes]) -> pl.DataFrame:
         """Compute the results of session snapshots, with one column per aggregate."""
-        parts, results = list(snapshots), {}
+        parts = list(snapshots)
+        results = {}
         for row, snapshot in enumerate(snapshots if self.is_used else ()):
             if snapshot.startswith(_WITH_RESULTS):
                 parts[row], results[row] = _decode_snapshot(snapshot[1:])
@@ -153,7 +155,8 @@ class LongSessions:
 
         An aggregate that was added after the session was stored gets an empty state.
         """
-        order, cells = self._parts.order, _decode_cells(session.parts)
+        order = self._parts.order
+        cells = _decode_cells(session.parts)
         return _decode_cells(_encode(order.to_stored(order.from_stored(cells)))) if order.is_edited else cells
 
     def _add(self, values: StoredValues, place: int, counts: Counts) -> None:

@@ -67,7 +67,8 @@ class NumberedParts:
         group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, None, 0)
         self._aggregator = aggregator = Aggregator(replace(what, group=group), layout, exact_sums=False)
         schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
-        self.names, self.order = list(schema), aggregator.cell_order()
+        self.names = list(schema)
+        self.order = aggregator.cell_order()
         self._rows = StoredRows(schema, [part.kind for part in aggregator.parts], self.order)
         self._portable = {name: f"\0part_{place}" for place, name in zip(self.order.positions, schema, strict=True)}
         self._empty = pl.DataFrame(schema=aggregator.schema)
@@ -138,7 +139,8 @@ class NumberedParts:
         Long ranges overlap a lot. To avoid repeated work, they are built from shared blocks of 2, 4, 8, ... aggregates,
         as in a segment tree.
         """
-        leaves, lengths = self._rows.decode(parts), after - first
+        leaves = self._rows.decode(parts)
+        lengths = after - first
         if lengths.sum() <= _DIRECT_ROWS:
             places = np.arange(lengths.sum()) + np.repeat(first - np.cumsum(lengths) + lengths, lengths)
             return self._rows.encode(self._merged(leaves[places], np.repeat(numbers, lengths)))
@@ -146,7 +148,9 @@ class NumberedParts:
         needed = [np.unique(used[-1][1])]
         for _, blocks in reversed(used[:-1]):
             needed.insert(0, np.union1d(blocks, _halves(needed[0])))
-        level, pieces, starts = leaves[needed[0]], [], []
+        level = leaves[needed[0]]
+        pieces = []
+        starts = []
         for height, (_, blocks) in enumerate(used):
             if height:
                 halves = level[np.searchsorted(needed[height - 1], _halves(needed[height]))]
@@ -178,9 +182,12 @@ def _blocks(numbers: Numbers, first: Numbers, after: Numbers) -> list[tuple[Numb
         levels.append(
             (np.concatenate([numbers[left], numbers[right]]), np.concatenate([first[left], after[right] - 1]))
         )
-        first, after = (first + 1) // 2, after // 2
+        first = (first + 1) // 2
+        after = after // 2
         is_left = first < after
-        numbers, first, after = numbers[is_left], first[is_left], after[is_left]
+        numbers = numbers[is_left]
+        first = first[is_left]
+        after = after[is_left]
     return levels
 
 

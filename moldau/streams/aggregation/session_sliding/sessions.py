@@ -90,19 +90,23 @@ class Sessions(DynamicWindows):
         if self._prepares_singly and LAST not in records.batch.frame.columns:
             return self._prepare_singly(records)
         self._create_timelines()
-        gap_ms, times = self._window.reach_ms, records.times
-        is_new_key, latest = records.is_new_key, times
+        gap_ms = self._window.reach_ms
+        times = records.times
+        is_new_key = records.is_new_key
+        latest = times
         if LAST in records.batch.frame.columns:  # Pre-aggregated rows from different senders may overlap in time.
             latest = _running_maxima(records.ordered.numbers, records.column(LAST))
         is_first = is_new_key | (times - np.roll(latest, 1) >= gap_ms)
         first = np.flatnonzero(is_first)
         ends = (latest[np.append(first[1:], len(times)) - 1] + gap_ms).tolist()
-        starts, new_parts = times[first].tolist(), self._partial(records, is_first)
+        starts = times[first].tolist()
+        new_parts = self._partial(records, is_first)
         offsets = np.append(np.flatnonzero(is_new_key[first]), len(first))
         is_deferred = np.zeros(len(records.keys), np.bool_)
         if self._defers_timelines:
             is_deferred = (np.diff(offsets) == 1) & np.array(self._timelines.are_new(records.keys), np.bool_)
-        by_key, by_session = is_deferred.tolist(), np.repeat(is_deferred, np.diff(offsets)).tolist()
+        by_key = is_deferred.tolist()
+        by_session = np.repeat(is_deferred, np.diff(offsets)).tolist()
         deferred: Iterator[Any] = zip(
             *(compress(column, by_key) for column in (records.keys, records.groups)),
             *(compress(column, by_session) for column in (starts, ends, new_parts)),
@@ -110,7 +114,8 @@ class Sessions(DynamicWindows):
             repeat(revision_headers(0)),
             strict=False,
         )
-        others, bounds = np.flatnonzero(~is_deferred).tolist(), offsets.tolist()
+        others = np.flatnonzero(~is_deferred).tolist()
+        bounds = offsets.tolist()
         keys = [records.keys[at] for at in others]
         is_exact = self._exact_times is not None  # With sub-millisecond times, adjacent sessions may overlap.
         changes: list[_Change] = []
@@ -166,7 +171,8 @@ class Sessions(DynamicWindows):
         Each record appends its partial aggregate to a list for its session. A record's version is the merge of that
         list, up to and including the record.
         """
-        times, numbers = records.times.tolist(), records.ordered.numbers.tolist()
+        times = records.times.tolist()
+        numbers = records.ordered.numbers.tolist()
         parts = self._partial(records, np.ones(len(times), np.bool_))
         lines = self._timelines.load(records.keys)
         for at in np.flatnonzero(records.is_new_key).tolist():
@@ -178,7 +184,9 @@ class Sessions(DynamicWindows):
         joins: list[_Join] = []
         prefixes = []
         for at in np.argsort(records.ordered.order).tolist():
-            number, start, end = numbers[at], times[at], times[at] + self._window.reach_ms
+            number = numbers[at]
+            start = times[at]
+            end = times[at] + self._window.reach_ms
             place = _overlapping(drafts[number], start, end)
             members = drafts[number][place]
             session = Entry(max([end, *map(entry_time, members)]), min([start, *map(_start, members)]), b"")
@@ -258,7 +266,9 @@ class Sessions(DynamicWindows):
             if line.due <= until:
                 if line.pages:
                     self._timelines.unfold(key, line, line.due)
-                entries, place, line.due = line.entries, bisect_left(line.entries, line.due, key=entry_time), NEVER
+                entries = line.entries
+                place = bisect_left(line.entries, line.due, key=entry_time)
+                line.due = NEVER
                 for session in entries[place:]:
                     if session.emitted == CLOSED:
                         continue
@@ -285,7 +295,8 @@ class Sessions(DynamicWindows):
 
     def _publish(self, key: bytes, line: Timeline, session: Entry, kind: int) -> None:
         """Queue a session's result, after retractions of the results it replaces. `kind` is EMITTED_EARLY or CLOSED."""
-        results, group = self._results, line.group
+        results = self._results
+        group = line.group
         for start, end, parts in session.replaces:
             results.append((key, group, start, end, parts, ChangeKind.RETRACT, EARLY))
         parts = self._long.snapshot(session)
@@ -293,7 +304,8 @@ class Sessions(DynamicWindows):
             results.append((key, group, session.start, session.time, parts, ChangeKind.UPDATE_BEFORE, EARLY))
         headers = EARLY if kind == EMITTED_EARLY else revision_headers(session.revision)
         results.append((key, group, session.start, session.time, parts, ChangeKind.INSERT, headers))
-        session.emitted, session.replaces = kind, ()
+        session.emitted = kind
+        session.replaces = ()
 
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
         """Return a key's sessions whose end time is between `since` and `until`, inclusive."""
@@ -313,14 +325,16 @@ class Sessions(DynamicWindows):
 
         Sessions that have already expired are skipped.
         """
-        create, horizon = self._timelines.create, self._retention.horizon
+        create = self._timelines.create
+        horizon = self._retention.horizon
         for key, group, start, end, parts, _, _ in self._deferred.values():
             create(key, Timeline([Entry(end, start, parts)], end, group))
         for key, group, start, end, parts, _, _ in self._deferred_closed:
             if end > horizon:
                 create(key, Timeline([Entry(end, start, parts, CLOSED)], NEVER, group))
                 self._delete_timers.added.append((end, key))
-        self._deferred, self._deferred_closed = {}, []
+        self._deferred = {}
+        self._deferred_closed = []
 
     def _delete(self, most: int) -> int:
         # Store the deferred sessions now. Every commit calls `_delete`, and by then it is known which sessions have
@@ -336,6 +350,7 @@ def _overlapping(sessions: list[Entry], start: int, end: int) -> slice:
 
 def _running_maxima(numbers: Numbers, times: Timestamps) -> Timestamps:
     """Return the running maximum of `times` within each group. `numbers` holds the groups, in ascending order."""
-    order, ranks = sort_order(numbers, times), np.empty(len(times), np.int64)
+    order = sort_order(numbers, times)
+    ranks = np.empty(len(times), np.int64)
     ranks[order] = np.arange(len(times))
     return times[order[np.maximum.accumulate(ranks)]]

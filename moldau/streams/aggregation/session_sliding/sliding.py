@@ -35,7 +35,8 @@ _Ranges = list[tuple[int, int]]  # index ranges into a list of entries
 # A window to compute: key, group, end, entries, its ranges of entries, and the change kind and headers of each result.
 _Request = tuple[bytes, bytes, int, list[Entry], _Ranges, Sequence[tuple[ChangeKind, bytes | None]]]
 
-_INSERT, _BEFORE = ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE
+_INSERT = ChangeKind.INSERT
+_BEFORE = ChangeKind.UPDATE_BEFORE
 
 
 class SlidingWindows(DynamicWindows):
@@ -54,7 +55,8 @@ class SlidingWindows(DynamicWindows):
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
         """Aggregate the records by key and timestamp, and return a function that adds them to each key's state."""
-        times, stream_times = records.times, records.column(STREAM_TIME)
+        times = records.times
+        stream_times = records.column(STREAM_TIME)
         since = np.maximum(np.maximum(times, stream_times - self._group.grace_ms), self._retention.horizon + 1)
         is_new_key = records.is_new_key
         is_first = is_new_key | (np.diff(times, prepend=0) != 0) | (np.diff(since, prepend=0) != 0)
@@ -72,7 +74,8 @@ class SlidingWindows(DynamicWindows):
             line.group, first = line.group or records.groups[at], min(map(entry_time, new))
             is_visible = first <= line.closed or self._group.early_ms == 0
             self._timelines.unfold(key, line, first - self._entry_life_ms if is_visible else first)
-            old, line.entries = line.entries, sorted([*line.entries, *new], key=entry_time)
+            old = line.entries
+            line.entries = sorted([*line.entries, *new], key=entry_time)
             if is_visible:
                 requests += self._updates(key, line, old, first)
             if first <= line.closed:
@@ -128,7 +131,8 @@ class SlidingWindows(DynamicWindows):
         """Emit early results for the keys' open sliding windows that have changed."""
         requests: list[_Request] = []
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
-            since, line.changed = max(line.changed, line.closed + 1), NEVER
+            since = max(line.changed, line.closed + 1)
+            line.changed = NEVER
             self._timelines.unfold(key, line, since - self._entry_life_ms)
             for end, ranges in self._windows(line.entries, since, NEVER):
                 requests.append((key, line.group, end, line.entries, ranges, [(_INSERT, EARLY)]))
@@ -167,7 +171,9 @@ class SlidingWindows(DynamicWindows):
         longest = max((entries[at].time - entries[at].start for at in delayed), default=0)
         for end in sorted(self._ends(entries, since, until, None if self._per_record else self._entry_life_ms)):
             start = end - self._size_ms
-            first, after, ranges = bisect_left(times, start), bisect_right(times, end), []
+            first = bisect_left(times, start)
+            after = bisect_right(times, end)
+            ranges = []
             if delayed:  # Exclude entries that arrived late and whose own timestamp is before the window's start.
                 near = min(after, bisect_left(times, start + longest))
                 for at in delayed[bisect_left(delayed, first) : bisect_left(delayed, near)]:

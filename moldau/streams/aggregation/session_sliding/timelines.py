@@ -28,9 +28,14 @@ from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, t
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 NEVER = FUTURE
-CLOSE_TIMERS, DELETE_TIMERS, EARLY_TIMERS = b"c", b"d", b"e"
+CLOSE_TIMERS = b"c"
+DELETE_TIMERS = b"d"
+EARLY_TIMERS = b"e"
 
-_HEAD, _AFTER_HEADS, _PAGE, _RETENTION = b"k", b"l", b"p", b"r"
+_HEAD = b"k"
+_AFTER_HEADS = b"l"
+_PAGE = b"p"
+_RETENTION = b"r"
 _PAGE_ENTRIES = 64
 _TIMERS_PER_RECORD = 256
 _TIMERS_AT_ONCE = 50_000
@@ -38,7 +43,9 @@ _RETENTION_STEPS = 64
 
 
 # What has been emitted for a session. Plain numbers, because an enum is far slower to encode and decode.
-PENDING, EMITTED_EARLY, CLOSED = 0, 1, 2
+PENDING = 0
+EMITTED_EARLY = 1
+CLOSED = 2
 
 
 class StoredValues(msgspec.Struct, array_like=True):
@@ -120,7 +127,8 @@ class Timelines:
 
     def are_new(self, keys: Sequence[bytes]) -> list[bool]:
         """Return, for each key, whether it has no window state yet. Load any existing state into the cache."""
-        loaded, stored = self._loaded, self._store.get_many([_HEAD + key for key in keys])
+        loaded = self._loaded
+        stored = self._store.get_many([_HEAD + key for key in keys])
         for key, data in compress(zip(keys, stored, strict=True), stored):
             if key not in loaded:
                 loaded[key] = _decode_timeline(data or b""), data
@@ -162,15 +170,18 @@ class Timelines:
                 store.delete(_HEAD + key)
         for place in self._unfolded:
             store.delete(place)
-        self._loaded, self._unfolded = {}, {}
+        self._loaded = {}
+        self._unfolded = {}
 
     def _fold(self, key: bytes, line: Timeline) -> None:
         """Move the oldest entries of a long timeline into separately stored pages."""
-        entries, first = line.entries, 0
+        entries = line.entries
+        first = 0
         while len(entries) - first > 2 * _PAGE_ENTRIES:
             last = entries[first + _PAGE_ENTRIES - 1].time
             after = bisect_right(entries, last, first, key=entry_time)
-            place, data = _page_key(key, last), _encode(entries[first:after])
+            place = _page_key(key, last)
+            data = _encode(entries[first:after])
             if self._unfolded.pop(place, None) != data:
                 self._store.put(place, data)
             line.pages.append(last)
@@ -208,7 +219,8 @@ class KeyTimers:
 
     def take(self, time: int, most: int = _TIMERS_AT_ONCE) -> list[bytes]:
         """Remove a batch of timers that are due by `time`, and return their keys. Repeat until the list is empty."""
-        timers, self.added = self.added, []
+        timers = self.added
+        self.added = []
         limit = len(timers) + most
         for place, data in self._store.range(self._prefix, self._prefix + time_key(time + 1)):
             timers += _decode_timers(data)
@@ -222,7 +234,8 @@ class KeyTimers:
 
     def flush(self) -> None:
         """Write the added timers to the store, several in each record."""
-        timers, self.added = sorted(self.added), []
+        timers = sorted(self.added)
+        self.added = []
         for first in range(0, len(timers), _TIMERS_PER_RECORD):
             chunk = timers[first : first + _TIMERS_PER_RECORD]
             place = self._prefix + time_key(chunk[0][0]) + chunk[0][1]
@@ -274,5 +287,6 @@ class Retention(msgspec.Struct, array_like=True):
         size = sum(step[2] for step in self.revisable)
         while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):
             _, end, freed = self.revisable.pop(0)
-            self.horizon, size = max(self.horizon, end), size - freed
+            self.horizon = max(self.horizon, end)
+            size = size - freed
         self.revisable = [step for step in self.revisable if step[1] > self.horizon]

@@ -12,7 +12,8 @@ def has_only_net_changes(view: Step) -> bool:
     """Return whether a view shows all aggregates of an aggregation that already omits its unchanged results."""
     assert isinstance(view.what, DirectViewNode)
     assert view.previous is not None
-    table, kinds = view.previous.what, view.previous.value.schema
+    table = view.previous.what
+    kinds = view.previous.value.schema
     if not isinstance(table, StoredAggregationNode) or not table.takes_retractions:
         return False
     # The aggregation takes NaN for a change, but the view does not.

@@ -165,7 +165,8 @@ class StoredAggregation(QueryableOperator):
 
         SIGN is -1 for a retraction. FINAL_AT is the watermark after which the row can no longer be retracted.
         """
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         frame = concat_rows([rows for _, rows in new])
         if self._groups.has_only_sums and not self._node.becomes_final:
             return frame
@@ -201,7 +202,8 @@ class StoredAggregation(QueryableOperator):
         panes, in_time = assign_panes(window, self._group.grace_ms, times, now)
         if not in_time.all():
             self._context.drop(LATE, frame.filter(pl.Series(~in_time)))
-            frame, panes = frame.filter(pl.Series(in_time)), panes[in_time]
+            frame = frame.filter(pl.Series(in_time))
+            panes = panes[in_time]
         distinct = np.sort(pl.Series(panes).unique().to_numpy())
         places = np.searchsorted(distinct, panes)
         accepting = [list(filter(rules.accepts, pane_windows(window, pane))) for pane in distinct.tolist()]
@@ -209,7 +211,8 @@ class StoredAggregation(QueryableOperator):
             is_expired = np.asarray([not starts for starts in accepting])[places]
             self._context.drop(EXPIRED, frame.filter(pl.Series(is_expired)))
             rules.warn_expired(int(is_expired.sum()), pane_start(window, int(panes[is_expired].min())), self._now_ms)
-            frame, places = frame.filter(pl.Series(~is_expired)), places[~is_expired]
+            frame = frame.filter(pl.Series(~is_expired))
+            places = places[~is_expired]
         if frame.height:
             rules.admit(min(starts[0] for starts in accepting if starts), self._now_ms)
         column = pl.Series(accepting, dtype=pl.List(pl.Int64)) if isinstance(window, Hopping) else pl.Series(distinct)
@@ -318,10 +321,12 @@ class StoredAggregation(QueryableOperator):
 
     def _emit_rows(self, window: int, rows: Sequence[tuple[bytes, Any, Any]]) -> None:
         """Emit the changed results of one window. Each row holds a group id, the old result and the new result."""
-        time, headers = self._now_ms, None
+        time = self._now_ms
+        headers = None
         if self._windows is not None:
             added_rows = sum((old is None) - (new is None) for _, old, new in rows)
-            time, headers = self._windows.rules.result_time(window), self._windows.rules.changed(window, added_rows)
+            time = self._windows.rules.result_time(window)
+            headers = self._windows.rules.changed(window, added_rows)
         for group, old, new in rows:
             self._results.add(key_of_group(group), time, old, new, headers)
 

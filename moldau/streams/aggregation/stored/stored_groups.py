@@ -51,7 +51,9 @@ from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import UNKNOWN
 
 WINDOW = "\0window"  # the column with the start of a row's window
-_GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
+_GROUP = b"g"
+_MEMBER = b"m"
+_FINAL = b"f"
 _STATES = 3  # In a group's stored row, the states of the aggregates start at this index.
 
 OnFailure = Callable[[bytes, Exception], None]  # called with the group id when computing a result fails
@@ -270,7 +272,8 @@ class StoredGroups:
         current = {number: (place, tally) for place, number, tally in self._numbered}
         for (group, number), counts in due.items():
             if number in current and (stored := self._store.get(_GROUP + group)) is not None:
-                row, (place, tally) = self._decode(stored), current[number]
+                row = self._decode(stored)
+                place, tally = current[number]
                 assert isinstance(tally, RankingTally)
                 row[place] = tally.finalized(row[place], counts, Multiset(self._store, _MEMBER + group + number))
                 self._store.put(_GROUP + group, self._encode(row), expires_ms)
@@ -331,7 +334,8 @@ class StoredGroups:
         """
         expired = []
         for key, stored in self._store.expire(now_ms):
-            group, row = key[1:], self._decode(stored)
+            group = key[1:]
+            row = self._decode(stored)
             if row[2] != UNKNOWN and row[2] >= watermark:
                 self._store.put(key, stored, renewed_ms)
             else:

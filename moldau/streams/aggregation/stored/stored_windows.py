@@ -31,7 +31,12 @@ from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, Clo
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
-_KNOWN, _OPEN, _CLOSED, _RETIRED, _CHANGED, _TIMES = b"w", b"o", b"c", b"r", b"d", b"t"
+_KNOWN = b"w"
+_OPEN = b"o"
+_CLOSED = b"c"
+_RETIRED = b"r"
+_CHANGED = b"d"
+_TIMES = b"t"
 
 
 class _Times(NamedTuple):
@@ -88,7 +93,8 @@ class StoredWindows:
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
         """Close the windows that are due, and save their state. Return how far the output's event time has advanced."""
-        progress, closings = self.rules.advance(progress, now_ms), self._closings
+        progress = self.rules.advance(progress, now_ms)
+        closings = self._closings
         times = _encode(_Times(closings.final_before, closings.expired, closings.cursor))
         if times != self._saved_times:
             self._saved_times = times
@@ -113,7 +119,8 @@ class StoredWindows:
         pieces = []
         for window in starts:
             pieces.append(self._emit_window(window, after, most_rows))
-            after, most_rows = b"", most_rows - pieces[-1].rows
+            after = b""
+            most_rows = most_rows - pieces[-1].rows
             if not most_rows:
                 break
         self._results.flush()
@@ -121,7 +128,9 @@ class StoredWindows:
 
     def _emit_window(self, window: int, after: bytes, most_rows: int) -> ClosedRows:
         """Emit up to `most_rows` results of a closing window, starting after the group `after`."""
-        time, early_ms, rows = self.rules.result_time(window), self._group.early_ms, 0
+        time = self.rules.result_time(window)
+        early_ms = self._group.early_ms
+        rows = 0
         start = key_of_group(after) + b"\0" if after else b""
         for group, result in self._groups.results(window, start, failed=self._failed):
             early = self._groups.get(group) if early_ms == 0 else None  # Read a separate copy, which may be mutated.
@@ -135,7 +144,8 @@ class StoredWindows:
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
         """Emit early results of the given open windows, for the changed groups or for every group."""
         for window in starts:
-            time, prefix = self.rules.result_time(window), _CHANGED + time_key(window)
+            time = self.rules.result_time(window)
+            prefix = _CHANGED + time_key(window)
             groups = (key[1:] for key, _ in self._store.range(prefix, prefix_end(prefix)))
             changed = ((group, self._groups.get(group, self._failed)) for group in groups)
             for group, result in self._groups.results(window, failed=self._failed) if every_group else changed:
@@ -165,7 +175,8 @@ class StoredWindows:
             for prefix in (prefix for prefix in prefixes if prefix >= start[:9]):
                 for key, _ in islice(self._store.range(max(prefix, start), prefix_end(prefix)), most_rows - count):
                     self._store.delete(key)
-                    self._deleted, count = key, count + 1
+                    self._deleted = key
+                    count = count + 1
                 if count == most_rows:
                     return count
         return count

@@ -80,7 +80,8 @@ def is_utf8(data: Any, at: int, end: int) -> bool:
         for _ in range(more):
             if not least <= data[at] <= most:
                 return False
-            least, most = 0x80, 0xBF
+            least = 0x80
+            most = 0xBF
             at += 1
     return True
 
@@ -112,10 +113,14 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
         items = sizes[record]  # To bound the work, allow at most one array or map item per byte.
         while True:
             row = np.uint64(step)  # An unsigned index spares the test for a negative one.
-            op, column = instructions[row, 0], instructions[row, 1]
-            a, b, c = instructions[row, 2], instructions[row, 3], instructions[row, 4]
+            op = instructions[row, 0]
+            column = instructions[row, 1]
+            a = instructions[row, 2]
+            b = instructions[row, 3]
+            c = instructions[row, 4]
             step += 1
-            number, length = np.int64(0), np.int64(0)
+            number = np.int64(0)
+            length = np.int64(0)
             if op == AvroOp.END.value:
                 break
             if op == AvroOp.INTEGER.value or op == AvroOp.INTEGER_AS_REAL.value:
@@ -130,7 +135,8 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
                 length, at = _long(data, at, end)
                 if at < 0 or not 0 <= length <= end - at:
                     return record
-                number, at = at, at + length
+                number = at
+                at = at + length
                 if op == AvroOp.TEXT.value:
                     is_valid = is_utf8(data, number, at)
                 else:
@@ -154,11 +160,14 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
             elif op == AvroOp.BOOLEAN.value:
                 if at == end or data[at] > 1:
                     return record
-                number, at = np.int64(data[at]), at + 1
+                number = np.int64(data[at])
+                at = at + 1
             elif op == AvroOp.FIXED.value:
                 if a > end - at:
                     return record
-                number, length, at = at, a, at + a
+                number = at
+                length = a
+                at = at + a
             elif op == AvroOp.ITEM.value:
                 if left[a] == 0:
                     number, at = _long(data, at, end)
@@ -167,7 +176,8 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
                         _, at = _long(data, at, end)
                     if at < 0 or not 0 <= number <= items:
                         return record
-                    left[a], items = number, items - number
+                    left[a] = number
+                    items = items - number
                 if left[a] == 0:
                     step = b
                 else:
@@ -179,7 +189,8 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
                     return record
                 length = a
             elif op == AvroOp.CONSTANT.value:
-                number, length = a, b
+                number = a
+                length = b
             elif op != AvroOp.NULL.value:
                 return record
             if column >= 0:

@@ -51,10 +51,22 @@ def _mixed(a: Any, b: Any, c: Any, d: Any, block: Octets, step: int) -> Any:
 @scanner
 def _compress(state: Any, block: Octets, done: int, is_last: bool) -> None:
     """Add a block to the state. The words are variables, so that they stay in registers."""
-    a0, a1, a2, a3 = state[0], state[1], state[2], state[3]
-    b0, b1, b2, b3 = state[4], state[5], state[6], state[7]
-    c0, c1, c2, c3 = _IV[0], _IV[1], _IV[2], _IV[3]
-    d0, d1, d2, d3 = _IV[4], _IV[5], _IV[6], _IV[7]
+    a0 = state[0]
+    a1 = state[1]
+    a2 = state[2]
+    a3 = state[3]
+    b0 = state[4]
+    b1 = state[5]
+    b2 = state[6]
+    b3 = state[7]
+    c0 = _IV[0]
+    c1 = _IV[1]
+    c2 = _IV[2]
+    c3 = _IV[3]
+    d0 = _IV[4]
+    d1 = _IV[5]
+    d2 = _IV[6]
+    d3 = _IV[7]
     d0 ^= np.uint64(done)
     if is_last:
         d2 = ~d2

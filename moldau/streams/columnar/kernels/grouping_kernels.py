@@ -11,7 +11,8 @@ import numpy as np
 
 from moldau.streams.columnar.kernels.jit import scanner
 
-_STEPS_PER_ROW, _FIRST_STEPS = 4, 256
+_STEPS_PER_ROW = 4
+_FIRST_STEPS = 256
 
 
 @scanner
@@ -31,7 +32,8 @@ def number_by_slots(leads: Any, others: Any, slots: Any, earlier: Any, firsts: A
         lead = np.uint64(leads[row])
         link = np.int64(slots[lead])
         while link and len(others):
-            first, column = np.uint64(firsts[np.uint64(link - 1)]), 0
+            first = np.uint64(firsts[np.uint64(link - 1)])
+            column = 0
             while column < len(others) and others[column, first] == others[column, row]:
                 column += 1
             if column == len(others):
@@ -55,6 +57,8 @@ def find_extremes(numbers: Any, values: Any, is_max: bool, extremes: Any, rows: 
     Both arrays must be initialized from the first row of each group.
     """
     for row in range(len(numbers)):
-        group, value = np.uint64(numbers[row]), values[row]
+        group = np.uint64(numbers[row])
+        value = values[row]
         if value > extremes[group] if is_max else value < extremes[group]:
-            extremes[group], rows[group] = value, row
+            extremes[group] = value
+            rows[group] = row

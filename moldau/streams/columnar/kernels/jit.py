@@ -168,7 +168,8 @@ def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
     """Define the intrinsic that prefetches a cache line. The position may be outside the array."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
-        address, option = _address(context, builder, data, *arguments), ir.IntType(32)
+        address = _address(context, builder, data, *arguments)
+        option = ir.IntType(32)
         declaration = ir.FunctionType(ir.VoidType(), [address.type, option, option, option])
         function = builder.module.declare_intrinsic("llvm.prefetch", [address.type], declaration)
         # The options mean: read access, all cache levels, data cache.

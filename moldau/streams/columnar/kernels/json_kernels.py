@@ -29,7 +29,13 @@ from moldau.streams.columnar.kernels.jit import (
 )
 
 # Codes for the declared type of a field and the actual type of a JSON value.
-TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
+TEXT = 1
+INTEGER = 2
+FRACTION = 3
+LITERAL = 4
+NULL = 5
+NESTED = 6
+ANYTHING = 7
 # These two flags are passed in the high bits of the `nullable` mask.
 CHECKS_CASE = 1 << 61  # Rejects a name that differs from a field's name only in case.
 # Rejects names that are not fields. In this mode, field names must be given in escaped form. The bits of `required` and
@@ -39,13 +45,27 @@ IS_CLOSED = 1 << 62
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # Appending a digit to a number above this limit could overflow.
 _MAX_DEPTH = 60  # Nesting is limited because each open bracket uses one bit of an integer.
-_CLOSE_ARRAY, _PLUS, _LOWER_E, _LOWER_U, _UPPER_T, _UPPER_Z = 93, 43, 101, 117, 84, 90
+_CLOSE_ARRAY = 93
+_PLUS = 43
+_LOWER_E = 101
+_LOWER_U = 117
+_UPPER_T = 84
+_UPPER_Z = 90
 _CASE = 32
 _MONTH_DAYS = np.array([0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31])
 _ESCAPED = np.zeros(256, np.uint8)  # maps the character after a backslash to the byte that it stands for
 _ESCAPED[list(b'"\\/bfnrt')] = list(b'"\\/\b\f\n\r\t')
-_QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
-_OPEN, _CLOSE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 45, 46, 48, 57
+_QUOTE = 34
+_BACKSLASH = 92
+_SPACE = 32
+_COMMA = 44
+_COLON = 58
+_OPEN = 123
+_CLOSE = 125
+_MINUS = 45
+_POINT = 46
+_ZERO = 48
+_NINE = 57
 _ENDS_MEMBER = np.isin(np.arange(256), [_COMMA, _CLOSE])
 _HIGH_BITS, _ZEROS, _TENS = (np.uint64(0x0101_0101_0101_0101 * octet) for octet in (0x80, _ZERO, 0x80 - 10))
 _POWERS = 10 ** np.arange(9)
@@ -183,13 +203,15 @@ def number_at(data: Any, at: int) -> Any:
     """
     negative = byte_at(data, at) == _MINUS
     at += negative
-    begin, value = at, np.int64(0)
+    begin = at
+    value = np.int64(0)
     if at + 16 <= len(data):
         count = _digit_count(word_at(data, at))
         value = _digits_value(word_at(data, at), count)
         if count == 8:
             more = _digit_count(word_at(data, at + 8))
-            count, value = count + more, value * _POWERS[more] + _digits_value(word_at(data, at + 8), more)
+            count = count + more
+            value = value * _POWERS[more] + _digits_value(word_at(data, at + 8), more)
         at += count
     while _ZERO <= byte_at(data, at) <= _NINE:
         if value > _MAX_TENTH:
@@ -229,7 +251,8 @@ def _literal(data: Any, at: int) -> Any:
 @scanner
 def value_end(data: Any, at: int) -> int:
     """Return the position after the JSON value at `at`, or -1 if it may be invalid."""
-    objects, depth = 0, 0
+    objects = 0
+    depth = 0
     while True:
         if depth and objects & 1:
             at = _text_end(data, at + 1) if byte_at(data, at) == _QUOTE else -1
@@ -239,7 +262,9 @@ def value_end(data: Any, at: int) -> int:
         octet = byte_at(data, at)
         if octet | _CASE == _OPEN:  # matches "{" and "["
             if byte_at(data, at + 1) != octet + 2:  # The object or array is not empty.
-                objects, depth, at = objects << 1 | int(octet == _OPEN), depth + 1, at + 1
+                objects = objects << 1 | int(octet == _OPEN)
+                depth = depth + 1
+                at = at + 1
                 if depth > _MAX_DEPTH:
                     return -1
                 continue
@@ -252,7 +277,9 @@ def value_end(data: Any, at: int) -> int:
         if at < 0:
             return -1
         while depth and byte_at(data, at) == (_CLOSE if objects & 1 else _CLOSE_ARRAY):
-            objects, depth, at = objects >> 1, depth - 1, at + 1
+            objects = objects >> 1
+            depth = depth - 1
+            at = at + 1
         if not depth:
             return at
         if byte_at(data, at) != _COMMA:
@@ -284,8 +311,12 @@ def instant_at(data: Any, at: int, end: int) -> Any:
         or byte_at(data, at + 10) != _UPPER_T
     ):
         return False, 0
-    year, month, day = _digits(data, at, 4), _digits(data, at + 5, 2), _digits(data, at + 8, 2)
-    hour, minute, second = _digits(data, at + 11, 2), _digits(data, at + 14, 2), _digits(data, at + 17, 2)
+    year = _digits(data, at, 4)
+    month = _digits(data, at + 5, 2)
+    day = _digits(data, at + 8, 2)
+    hour = _digits(data, at + 11, 2)
+    minute = _digits(data, at + 14, 2)
+    second = _digits(data, at + 17, 2)
     if (
         byte_at(data, at + 13) != _COLON
         or byte_at(data, at + 16) != _COLON
@@ -295,10 +326,12 @@ def instant_at(data: Any, at: int, end: int) -> Any:
     is_leap = year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
     if not (1 <= day <= _MONTH_DAYS[month] + (is_leap and month == 2)):
         return False, 0
-    zone, offset = end - 1, 0
+    zone = end - 1
+    offset = 0
     if byte_at(data, zone) != _UPPER_Z:
         zone = end - 6
-        hours, minutes = _digits(data, zone + 1, 2), _digits(data, zone + 4, 2)
+        hours = _digits(data, zone + 1, 2)
+        minutes = _digits(data, zone + 4, 2)
         if (
             byte_at(data, zone) not in (_PLUS, _MINUS)
             or byte_at(data, zone + 3) != _COLON
@@ -349,7 +382,8 @@ def name_patterns(names: Sequence[bytes]) -> Any:
 def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored: Any) -> int:
     """Return the index of the field named `data[begin:end]`, or -1. The `ignored` bits of each byte may differ."""
     for field in range(len(name_ends) - 1):
-        first, index = name_ends[field], 0
+        first = name_ends[field]
+        index = 0
         if name_ends[field + 1] - first == end - begin:
             while index < end - begin and names[first + index] | ignored == byte_at(data, begin + index) | ignored:
                 index += 1
@@ -398,7 +432,8 @@ def _plain_value(data: Any, begin: int, kind: Any, column: int, record: Any, cel
     prefetch(data, begin + ahead)
     if kind == INTEGER:
         word = word_at(data, begin)
-        count, more = _digit_count(word), 0
+        count = _digit_count(word)
+        more = 0
         if count == 8:
             more = _digit_count(word_at(data, begin + 8))
         end = begin + count + more
@@ -412,7 +447,8 @@ def _plain_value(data: Any, begin: int, kind: Any, column: int, record: Any, cel
             number = _digits_value(word, count)
             if more:
                 number = number * _POWERS[more] + _digits_value(word_at(data, begin + 8), more)
-            numbers[column, record], present[column, record] = number, True
+            numbers[column, record] = number
+            present[column, record] = True
         return end
     if rarely(kind != TEXT) or rarely(byte_at(data, begin) != _QUOTE):
         return -1
@@ -429,7 +465,9 @@ def _plain_value(data: Any, begin: int, kind: Any, column: int, record: Any, cel
     if rarely(byte_at(data, end) != _QUOTE):
         return -1
     if column >= 0:
-        numbers[column, record], ends[column, record], present[column, record] = begin + 1, end, True
+        numbers[column, record] = begin + 1
+        ends[column, record] = end
+        present[column, record] = True
     return end + 1
 
 
@@ -446,7 +484,8 @@ def _repeated_members(
     matches.
     """
     while entry < known and not rarely(at > len(data) - _MARGIN):
-        size, column = layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
+        size = layout[entry + _PREFIX_SIZE]
+        column = layout[entry + _COLUMN]
         differences = different_bytes(data, at, layout[entry + _PREFIX_AT]) & (1 << size) - 1
         if rarely(differences | seen & layout[entry + _BIT]):
             break
@@ -465,15 +504,19 @@ def _member_of_group(
 
     Return the number of objects that do not qualify for the fast path. They get a position after the data.
     """
-    prefix, size, column = layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
+    prefix = layout[entry + _PREFIX_AT]
+    size = layout[entry + _PREFIX_SIZE]
+    column = layout[entry + _COLUMN]
     declined = 0
     for index in range(_GROUP):
-        at, end = positions[index], -1
+        at = positions[index]
+        end = -1
         if not (rarely(at > len(data) - _MARGIN) or rarely(different_bytes(data, at, prefix) & (1 << size) - 1)):
             end = _plain_value(data, at + size, kind, column, np.uint64(first + index), cells, ahead)
         positions[index] = end
         if rarely(end < 0):
-            positions[index], declined = len(data), declined + 1
+            positions[index] = len(data)
+            declined = declined + 1
     return declined
 
 
@@ -484,7 +527,10 @@ def _leading_members(data: Any, first: int, layout: Any, stop: Any, positions: A
     The CPU can overlap the steps of different objects, whereas within an object each step waits for the previous one.
     Return the next layout entry, the mask of fields seen, and whether too many objects failed at the last member.
     """
-    entry, seen, declined, ahead = np.int64(0), 0, 0, positions[_GROUP - 1] - positions[0]
+    entry = np.int64(0)
+    seen = 0
+    declined = 0
+    ahead = positions[_GROUP - 1] - positions[0]
     while entry < stop and declined <= _DECLINED_MAX and not seen & layout[entry + _BIT]:
         if layout[entry + _KIND] == INTEGER:  # With a constant kind, each call is compiled to a tight loop.
             declined = _member_of_group(data, first, layout, entry, np.int64(INTEGER), positions, cells, ahead)
@@ -517,9 +563,14 @@ def project(
     Return a bit mask of the columns that contain escapes. If a record may be invalid or repeats a field, return
     `~record`, which is negative.
     """
-    escaped, layout, known = 0, stack_numbers(_LAYOUT_SIZE), np.int64(0)
-    cells, positions = (numbers, ends, present), stack_numbers(_GROUP)
-    group_entry, group_seen, group_stop = np.int64(0), np.int64(0), _LAYOUT_SIZE
+    escaped = 0
+    layout = stack_numbers(_LAYOUT_SIZE)
+    known = np.int64(0)
+    cells = (numbers, ends, present)
+    positions = stack_numbers(_GROUP)
+    group_entry = np.int64(0)
+    group_seen = np.int64(0)
+    group_stop = _LAYOUT_SIZE
     for record in range(len(begins)):
         if not record % _GROUP:
             for index in range(_GROUP):
@@ -529,9 +580,14 @@ def project(
             )
             if has_failed:  # Later groups stop before this member, because objects that fail are read twice.
                 group_stop = group_entry - _ENTRY
-        at, entry, seen, field = positions[record % _GROUP], group_entry, group_seen, np.int64(-1)
+        at = positions[record % _GROUP]
+        entry = group_entry
+        seen = group_seen
+        field = np.int64(-1)
         if rarely(at == len(data)):
-            at, entry, seen = begins[record], np.int64(0), np.int64(0)
+            at = begins[record]
+            entry = np.int64(0)
+            seen = np.int64(0)
         while byte_at(data, at) != _CLOSE:
             at, entry, seen, has_prefix = _repeated_members(
                 data, at, layout, entry, known, seen, np.uint64(record), cells
@@ -540,7 +596,8 @@ def project(
                 break
             prefix = at
             if has_prefix and byte_at(data, at + layout[entry + _PREFIX_SIZE]) != _SPACE:
-                field, at = layout[entry + _FIELD], at + layout[entry + _PREFIX_SIZE]
+                field = layout[entry + _FIELD]
+                at = at + layout[entry + _PREFIX_SIZE]
             else:
                 if byte_at(data, at) != (_COMMA if entry else _OPEN):
                     return ~record
@@ -552,38 +609,52 @@ def project(
                 if at < 0:
                     return ~record
             has_escapes = False
-            kind, number, begin, end = TEXT, at + 1, at, at
+            kind = TEXT
+            number = at + 1
+            begin = at
+            end = at
             if byte_at(data, at) == _QUOTE:
                 end = plain_end(data, at + 1)
                 if byte_at(data, end) != _QUOTE:
-                    end, has_escapes = _text_end(data, end), True
+                    end = _text_end(data, end)
+                    has_escapes = True
                 at = end + 1 if end >= 0 else -1
             elif byte_at(data, at) <= _NINE:
                 kind, number, at = number_at(data, at)
             elif byte_at(data, at) | _CASE == _OPEN:  # matches "{" and "["
-                kind, at = NESTED, value_end(data, at)
+                kind = NESTED
+                at = value_end(data, at)
             else:
                 kind, number, at = _literal(data, at)
             if at < 0:
                 return ~record
-            wanted, column, bit = ANYTHING, -1, 0
+            wanted = ANYTHING
+            column = -1
+            bit = 0
             if field >= 0:
-                wanted, column = kinds[np.uint64(field)], places[np.uint64(field)]
+                wanted = kinds[np.uint64(field)]
+                column = places[np.uint64(field)]
                 index = column if nullable & IS_CLOSED else field
                 bit = 1 << index if index >= 0 else 0
                 if seen & bit:
                     return ~record
                 seen |= bit
                 if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
-                    number, end = begin, at
+                    number = begin
+                    end = at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable & bit):
                     return ~record
                 if column >= 0 and kind != NULL:
-                    numbers[column, record], ends[column, record], present[column, record] = number, end, True
+                    numbers[column, record] = number
+                    ends[column, record] = end
+                    present[column, record] = True
                     escaped |= np.int64(has_escapes) << column
             if not has_prefix and entry <= known and entry < _LAYOUT_SIZE:
-                layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE] = prefix, begin - prefix
-                layout[entry + _FIELD], layout[entry + _BIT], layout[entry + _COLUMN] = field, bit, column
+                layout[entry + _PREFIX_AT] = prefix
+                layout[entry + _PREFIX_SIZE] = begin - prefix
+                layout[entry + _FIELD] = field
+                layout[entry + _BIT] = bit
+                layout[entry + _COLUMN] = column
                 layout[entry + _KIND] = kind if wanted == ANYTHING else wanted
                 # If the text before this value is too long to compare as one block, the layout ends here.
                 known = entry + _ENTRY if begin <= prefix + BLOCK <= len(data) else entry
@@ -598,11 +669,13 @@ def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> Non
     """Copy the strings of a column into one contiguous buffer, and resolve their escapes."""
     to = 0
     for record in range(len(begins)):
-        at, end = begins[record], ends[record]
+        at = begins[record]
+        end = ends[record]
         while at < end:
             if byte_at(data, at) != _BACKSLASH:
                 texts[to] = byte_at(data, at)
-                to, at = to + 1, at + 1
+                to = to + 1
+                at = at + 1
                 continue
             code, at = _escape(data, at)
             following = int(code >= 0x80) + int(code >= 0x800) + int(code >= 0x10000)  # UTF-8 continuation bytes

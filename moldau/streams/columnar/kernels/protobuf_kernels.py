@@ -43,7 +43,9 @@ def project(data: Any, begins: Any, sizes: Any, rules: Any, numbers: Any, length
         while at < end or depth:
             if at == end:
                 depth -= 3
-                end, first, rule = outer[depth], outer[depth + 1], outer[depth + 2]
+                end = outer[depth]
+                first = outer[depth + 1]
+                rule = outer[depth + 2]
                 continue
             tag, at = varint(data, at, min(end, at + _PREFIX_BYTES))
             if at < 0 or tag < 8:
@@ -57,14 +59,19 @@ def project(data: Any, begins: Any, sizes: Any, rules: Any, numbers: Any, length
                 rule += 1
             if rules[rule, 0] != tag:
                 continue
-            check, slot, a, b = rules[rule, 1], rules[rule, 2], rules[rule, 3], rules[rule, 4]
+            check = rules[rule, 1]
+            slot = rules[rule, 2]
+            a = rules[rule, 3]
+            b = rules[rule, 4]
             is_valid = True
             if check == Check.RANGE.value:
                 is_valid = a <= number <= b
             elif check == Check.TEXT.value:
                 is_valid = is_utf8(data, number, at)
             elif check == Check.MESSAGE.value:
-                outer[depth], outer[depth + 1], outer[depth + 2] = end, first, rule
+                outer[depth] = end
+                outer[depth + 1] = first
+                outer[depth + 2] = rule
                 depth += 3
                 at, end = number, at
                 first = rule = a

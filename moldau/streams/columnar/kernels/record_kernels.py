@@ -28,7 +28,8 @@ def _varint(data: Any, at: int, end: int) -> Any:
         short += (byte_at(data, at + 1) << 7) - 0x80
         if not rarely(short >= 1 << 14):
             return short >> 1 ^ -(short & 1), at + 2
-    value, shift = np.uint64(0), np.uint64(0)
+    value = np.uint64(0)
+    shift = np.uint64(0)
     while at < end and shift < 64:
         octet = byte_at(data, at)
         at += 1
@@ -49,7 +50,9 @@ def read_records(
     `sizes` have three rows: keys, values and headers. The size is -1 for null or for no headers. The first byte of the
     header count is moved to `first_bytes`, and replaced with a line feed, which then terminates the value.
     """
-    at, record, loaded = 0, np.uint64(0), 0
+    at = 0
+    record = np.uint64(0)
+    loaded = 0
     for batch in range(len(batches)):
         end = ends[batch]
         base_offset = batches[batch, 1]
@@ -80,12 +83,14 @@ def read_records(
                     return batch
                 begins[field, record], sizes[field, record] = at, max(length, -1)
                 at += max(length, 0)
-            begins[2, record], sizes[2, record] = at, stop - at if stop - at > 1 else -1
+            begins[2, record] = at
+            sizes[2, record] = stop - at if stop - at > 1 else -1
             first_bytes[record] = byte_at(data, at)
             data[at] = _LINE
             offsets[record] = base_offset + offset
             timestamps[record] = base_time + has_deltas * time
-            record, at = record + np.uint64(1), stop
+            record = record + np.uint64(1)
+            at = stop
         if at != end:
             return batch
     return -1
@@ -159,7 +164,8 @@ def number_rows(keys: Any, multiplier: Any, bits: int, slots: Any, firsts: Any, 
             hashed ^= hashed >> np.uint64(32)
         slot = np.int64(hashed * multiplier >> np.uint64(64 - bits))
         while slots[slot]:
-            first, column = firsts[slots[slot] - 1], 0
+            first = firsts[slots[slot] - 1]
+            column = 0
             while column < len(keys) and keys[column, first] == keys[column, row]:
                 column += 1
             if column == len(keys):

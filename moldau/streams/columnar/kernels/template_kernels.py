@@ -29,7 +29,8 @@ from moldau.streams.columnar.kernels.json_kernels import INTEGER, instant_at, nu
 from moldau.streams.columnar.kernels.span_kernels import UUID_BYTES, is_uuid
 
 _QUOTE, _COMMA, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'",-.09=ntfZ'
-_DIGITS_MAX, _AHEAD_BYTES = 18, 4096
+_DIGITS_MAX = 18
+_AHEAD_BYTES = 4096
 _POWERS = 10 ** np.arange(_DIGITS_MAX + 1)
 _BASE64 = np.array([f"{ascii_uppercase}{ascii_lowercase}{digits}+/".find(chr(octet)) for octet in range(256)])
 _FACTORS_MAX = ((1 << 63) - 1) // _POWERS  # the largest number that each power can multiply without an overflow
@@ -49,7 +50,9 @@ def _are_equal(data: Any, at: int, other: int, size: int) -> bool:
     while size > 0 and max(at, other) + BLOCK <= len(data):
         if different_bytes(data, at, other) & (1 << min(size, BLOCK)) - 1:
             return False
-        at, other, size = at + BLOCK, other + BLOCK, size - BLOCK
+        at = at + BLOCK
+        other = other + BLOCK
+        size = size - BLOCK
     while size > 0 and byte_at(data, at + size - 1) == byte_at(data, other + size - 1):
         size -= 1
     return size <= 0
@@ -79,7 +82,8 @@ def split(data: Any, begins: Any, sizes: Any, text_begins: Any, text_sizes: Any,
     alternate with valid JSON values. `bounds[record, index]` receives the position of each text.
     """
     for record in range(len(begins)):
-        at, end = begins[record], begins[record] + sizes[record]
+        at = begins[record]
+        end = begins[record] + sizes[record]
         for index in range(len(text_sizes)):
             bounds[record, index], size = at, text_sizes[index]
             prefetch(data, at + _AHEAD_BYTES)
@@ -103,7 +107,9 @@ def integers(data: Any, begins: Any, numbers: Any) -> None:
 @scanner
 def _decimal(data: Any, at: int, end: int) -> Any:
     """Parse a number such as -1.50. Return its unscaled value and its scale. The scale is -1 for other notations."""
-    is_negative, number, scale = byte_at(data, at) == _MINUS, 0, 0
+    is_negative = byte_at(data, at) == _MINUS
+    number = 0
+    scale = 0
     for index in range(at + is_negative, end):
         if _ZERO <= byte_at(data, index) <= _NINE and number < _POWERS[_DIGITS_MAX - 1]:
             number = number * 10 + byte_at(data, index) - _ZERO
@@ -118,7 +124,8 @@ def _decimal(data: Any, at: int, end: int) -> Any:
 def _base64(data: Any, at: int, end: int, scale: int) -> Any:
     """Parse the Base64 of a signed integer of 1 to 7 bytes. Return it with `scale`, or with -1 for any other text."""
     padding = (byte_at(data, end - 1) == _PADDING) * (1 + (byte_at(data, end - 2) == _PADDING))
-    bits, number = 6 * (end - at - padding), 0
+    bits = 6 * (end - at - padding)
+    number = 0
     for index in range(at, end - padding):
         number = number << 6 | _BASE64[byte_at(data, index)]
     if (end - at) % 4 or not 0 < bits <= 60 or number < 0:
@@ -200,7 +207,9 @@ def _put_time(out: Any, to: int, micros: int, is_date: bool) -> int:
 @scanner
 def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int:
     """Write the JSON value `data[at:end]` as a `CellRule` says."""
-    accepts, first, kind = rule.accepts, byte_at(data, at), 0
+    accepts = rule.accepts
+    first = byte_at(data, at)
+    kind = 0
     if first in (_N, _T, _F):
         kind = NULL if first == _N else BOOL
     elif accepts & DECIMAL:

@@ -61,7 +61,8 @@ _RANGES = {"int": (-(1 << 31), (1 << 31) - 1), "long": (-(1 << 63), (1 << 63) - 
 _TICKS_PER_MS = {"millis": 1, "micros": 1000, "nanos": 1_000_000}
 _DAY_MS = 86_400_000
 _FIRST_DAY, _LAST_DAY = -719_162, 2_932_896  # the range of Python's dates, in days since 1970
-_DECIMAL_BYTES, _DECIMAL_SCALE = 16, 38
+_DECIMAL_BYTES = 16
+_DECIMAL_SCALE = 38
 _UNCONSTRAINED = (
     mi.BoolType(),
     mi.IntType(),

@@ -73,7 +73,8 @@ def avro_as_json(writer: AvroType, records: ValueSpans, opened: Paths, skipped: 
     `writer` is the schema of the first non-empty record. `opened` and `skipped` are as in `PathPlan`. Raise
     ValueError if a record has another schema, if the kernel gives up, or if a number is not finite.
     """
-    kernels, plan = cast(Any, load_kernels("avro_kernels")), _path_plan(writer, opened, skipped)
+    kernels = cast(Any, load_kernels("avro_kernels"))
+    plan = _path_plan(writer, opened, skipped)
     # The kernel rejects empty and null records, so it reads the first non-empty record in their place.
     at = np.where(has_data := records.sizes > 0, np.arange(len(has_data)), has_data.argmax())
     data, begins, sizes = records.taken(at)

@@ -68,7 +68,8 @@ class JsonProjection:
         places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times, *nested]))}
         self._nested = [(name, places[name], read) for name, read in nested.items()]
         self._longest_pause = _LONGEST_PAUSE if pauses else 0
-        self._width, self._times = len(places), [places[name] for name in times]
+        self._width = len(places)
+        self._times = [places[name] for name in times]
         # If a field is missing, the compiled parser can only store null. So mark a field as required if its default is
         # not None. A batch that lacks such a field then falls back to a full decode.
         required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
@@ -146,7 +147,8 @@ class JsonProjection:
         """Build a polars column from the compiled parser's output arrays for one field."""
         import pyarrow as pa
 
-        kind, place = self._columns[name], list(self._columns).index(name)
+        kind = self._columns[name]
+        place = list(self._columns).index(name)
         numbers, ends, present = (array[place] for array in arrays)
         if not present.all():  # Zero the entries of nulls, which the kernel leaves uninitialized.
             numbers *= present
@@ -172,8 +174,10 @@ def needed_fields(root: Step) -> list[str] | None:
     """Return the fields read by a source and its steps. Return None if whole values are needed."""
     assert isinstance(root.what, SourceNode)
     needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
-    timestamp, schema = root.what.timestamp, root.value.schema
-    timed, is_text = timestamp_fields(timestamp), isinstance(timestamp, str) and schema.get(timestamp) is FieldType.STR
+    timestamp = root.what.timestamp
+    schema = root.value.schema
+    timed = timestamp_fields(timestamp)
+    is_text = isinstance(timestamp, str) and schema.get(timestamp) is FieldType.STR
     if needed is None or (callable(timestamp) and not timed) or is_text:
         return None
     needed = [name for name in (*map(schema.plain_name, needed), *timed) if name and not name.startswith(RECORD_MARK)]

@@ -86,7 +86,8 @@ class ProtobufPlan:
 
     def _add_message(self, message: Any, outer: Path) -> list[tuple[list[int], Path]]:
         """Add the rules of a message. Return those of its supported message fields, which give up until completed."""
-        rules, inner = [], []
+        rules = []
+        inner = []
         if message.full_name == DATE:
             self.dates.append(outer)
         for field in message.fields:

@@ -140,7 +140,8 @@ class ProtobufProjection:
 
     def _column(self, member: _Member, fields: _RawFields) -> pl.Series | None:
         """Check one field of the class in all records. Return its column, or None if that is not needed."""
-        declared, field = member.declared, member.field
+        declared = member.declared
+        field = member.field
         wanted = shapes.single_type(declared.type)
         is_nullable = shapes.alternatives(declared.type)[1]
         is_needed = member.column in self._needed

@@ -116,7 +116,8 @@ class DictProjection:
 
 def projection_of(root: Step) -> ClassProjection | DictProjection | None:
     """Return a decoder for only the needed JSON fields of a source. Return None if a full decode is needed."""
-    value, needed = root.value, needed_fields(root)
+    value = root.value
+    needed = needed_fields(root)
     if needed is None or (kernels := load_kernels("json_kernels")) is None:
         return None
     if value.type is dict:
@@ -180,7 +181,8 @@ def _validated(decoder: msgspec.json.Decoder[Any], values: ValueSpans) -> Column
 def _dict_fields(root: Step, needed: Sequence[str]) -> dict[str, tuple[str, type]] | None:
     """Return the JSON name and the class of each needed column, or None if the parser cannot read them all."""
     assert isinstance(root.what, SourceNode)
-    schema, fields = root.value.schema, {}
+    schema = root.value.schema
+    fields = {}
     for name in needed:
         path, declared = schema.split(name)
         is_simple = len(path) == 1 and path[0].isprintable() and not {'"', "\\"}.intersection(path[0])

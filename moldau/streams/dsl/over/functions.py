@@ -43,7 +43,8 @@ class WindowFunction:
     def __repr__(self) -> str:
         if self.aggregate is None:
             return f"{self.kind}()"
-        frame, call = self.frame, repr(self.aggregate)
+        frame = self.frame
+        call = repr(self.aggregate)
         if self.kind == "nth_value" and self.aggregate.where is None:
             call = f"nth_value({self.aggregate.of!r}, {self.n}{', ignore_nulls=True' * self.ignores_nulls})"
         offsets = "..".join("" if offset is None else str(offset) for offset in (frame.start, frame.end))

@@ -204,7 +204,9 @@ def add_over(
     register: Callable[[str], None],
 ) -> Step:
     """Check the arguments of `Stream.over`, add its step after `source`, and return the step."""
-    value, group_by, order_by = source.value, options.group_by, options.order_by
+    value = source.value
+    group_by = options.group_by
+    order_by = options.order_by
     groups = [group_by] if isinstance(group_by, str | Expr) else group_by
     keys = [order_by] if isinstance(order_by, str | Expr | SortKey) else order_by
     node = OverNode(

@@ -55,7 +55,8 @@ def map_columns(function: Callable[..., Any], *arguments: str | Expr, returns: A
         >>> [record.json() for record in driver.read("roots")]
         [{'root': 30.0}]
     """
-    kind, operands = field_type(returns), tuple(map(as_expr, arguments))
+    kind = field_type(returns)
+    operands = tuple(map(as_expr, arguments))
     if not kind.has_column or kind is FieldType.ANY:
         raise TypeError(f"expressions do not support the type {returns!r}: use map() with a Python function")
     if not any(name for operand in operands for name in fields_of(operand)):

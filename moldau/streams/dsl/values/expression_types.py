@@ -106,7 +106,8 @@ def argument(expr: OperationExpr, index: int) -> Any:
 
 def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
     """Check the operand types of an operator or method call, and return the type of its result."""
-    name, first = expr.name, type_of(expr.of[0], schema)
+    name = expr.name
+    first = type_of(expr.of[0], schema)
     if name == "is_null":
         return FieldType.BOOL
     if name == "is_in":
@@ -170,7 +171,9 @@ def _decimal_hint(families: set[str]) -> str:
 
 def _arithmetic(expr: OperationExpr, left: FieldType, right: FieldType) -> FieldType:
     """Return the result type of an arithmetic operation. Raise TypeError if the operands do not fit."""
-    name, families, second = expr.name, {left.family, right.family}, expr.of[1]
+    name = expr.name
+    families = {left.family, right.family}
+    second = expr.of[1]
     if name == "+" and families == {"str"}:
         return FieldType.STR
     if name in "+-" and left is FieldType.DATETIME and isinstance(getattr(second, "value", None), timedelta):

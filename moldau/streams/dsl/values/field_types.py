@@ -134,7 +134,8 @@ def field_type(annotation: Any, within: Sequence[Any] = ()) -> FieldType:
 
     `within` lists the classes that enclose the field. It detects recursive classes, which become OTHER.
     """
-    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    origin = typing.get_origin(annotation)
+    arguments = typing.get_args(annotation)
     if origin in (typing.Union, types.UnionType):
         kinds = [inner for inner in arguments if inner is not type(None)]
         return field_type(kinds[0], within) if len(kinds) == 1 else FieldType.OTHER
@@ -197,10 +198,12 @@ def _loader(kind: FieldType) -> Callable[[Any], Any] | None:
     if family == "decimal":
         return None if kind.is_padded else trimmed
     if kind.item is not None:
-        item, container = kind.item, typing.get_origin(kind.python)
+        item = kind.item
+        container = typing.get_origin(kind.python)
         return lambda cells: container(item.from_cells(cells))
     if kind.fields:
-        create, loaders = constructor(kind.python), [(name, _loader(inner)) for name, inner in kind.fields]
+        create = constructor(kind.python)
+        loaders = [(name, _loader(inner)) for name, inner in kind.fields]
         return lambda cell: create(
             *(cell[name] if load is None or cell[name] is None else load(cell[name]) for name, load in loaders)
         )
@@ -239,7 +242,8 @@ class FieldSchema(dict[str, FieldType]):
         """Split a column name such as "a.b::int" into its field path and its type name, which may be ""."""
         path, mark, declared = name.rpartition(TYPE_MARK)
         if name in self or not mark or (declared not in DECLARABLE and declared != PRESENCE):
-            path, declared = name, ""
+            path = name
+            declared = ""
         return [path] if path in self else path.split("."), declared
 
     def plain_name(self, name: str) -> str:

@@ -242,8 +242,11 @@ def combined_type(
         known = {**left.schema, **{prefix + name: kind for name, kind in right.schema.items()}}
         return CombinedType(ValueType(dict, FieldSchema(known, is_open=True)), _dict_combiner(left, right, prefix))
     value = struct_type(f"{left.type.__name__}Joined", [*ours, *theirs])
-    create, first, second = value.type, left.as_tuple(), right.as_tuple()
-    no_left, no_right = (None,) * len(ours), (None,) * len(theirs)
+    create = value.type
+    first = left.as_tuple()
+    second = right.as_tuple()
+    no_left = (None,) * len(ours)
+    no_right = (None,) * len(theirs)
     return CombinedType(
         value, lambda a, b: create(*(no_left if a is None else first(a)), *(no_right if b is None else second(b)))
     )

@@ -87,9 +87,11 @@ def _runtime_type(annotation: Any) -> Any:
 
 def _dict_field(cls: Any, name: str, hint: Any) -> ValueField:
     """Describe a key of a TypedDict. A key that is not required becomes optional, with the default None."""
-    origin, is_required = typing.get_origin(hint), name in cls.__required_keys__
+    origin = typing.get_origin(hint)
+    is_required = name in cls.__required_keys__
     if origin in (typing.Required, typing.NotRequired):
-        (hint,), is_required = typing.get_args(hint), origin is typing.Required
+        (hint,) = typing.get_args(hint)
+        is_required = origin is typing.Required
     return ValueField(name, name, hint) if is_required else ValueField(name, name, hint | None, None)
 
 

@@ -99,7 +99,9 @@ class TableOutput:
 
     def write(self) -> None:
         """Write this commit's rows to their topics. No earlier rows may be held."""
-        writes, self._writes, self._changes = self._writes, [], []
+        writes = self._writes
+        self._writes = []
+        self._changes = []
         for sink, batch, rejections, _ in _last_of_each_key(writes) if self._may_repeat else writes:
             with self._policy.clock.costs.of(self._sink_steps[sink]):
                 self._sinks.send(sink, batch, rejections, is_table=True)
@@ -113,7 +115,8 @@ class TableOutput:
                 before = (_NO_ROW if kind > 0 else value) if self._has_old_rows else None
                 rows[row_id] = self._stored(row_id[0]).get(row_id[1]) or HeldRow(before)
             latest[row_id] = value if kind > 0 else _NO_ROW
-        writes, self._writes = self._writes, []
+        writes = self._writes
+        self._writes = []
         for sink, batch, rejections, owners in writes:
             for partition, piece in split_batch(batch, owners):
                 divert = partial(self._divert, rows, partition, _original_keys(piece.frame))
@@ -153,7 +156,8 @@ class TableOutput:
 
     def _take_changes(self) -> Iterator[tuple[_RowId, int, bytes | None]]:
         """Yield the id, the `ChangeKind` and the digest of each row that the table has emitted in this commit."""
-        changes, self._changes = self._changes, []
+        changes = self._changes
+        self._changes = []
         for batch, owners, replaced in changes:
             if replaced is not None:
                 updates = take_rows(batch.frame, np.flatnonzero([row is not None for row in replaced]))

@@ -111,8 +111,10 @@ class _Batch:
 
     def pending(self) -> Iterator[_Record]:
         """Return the events that were not converted by column."""
-        records, at = self.records, self.is_pending.nonzero()[0]
-        keys, cells = taken(records.keys, at) if self._results else records.keys, _at(self.cells, self.cell_indexes[at])
+        records = self.records
+        at = self.is_pending.nonzero()[0]
+        keys = taken(records.keys, at) if self._results else records.keys
+        cells = _at(self.cells, self.cell_indexes[at])
         columns = at.tolist(), keys.to_list(), records.values_at(at.tolist()), cells
         return map(_Record, *columns, records.offsets[at].tolist(), records.timestamps[at].tolist())
 
@@ -151,12 +153,17 @@ class _EventDecoder:
         """Prepare to decode a source topic's database change events into rows of type `row`."""
         self.source = source
         self._read_key = formats.key_reader(source)
-        fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
+        fields = accepted_names(row.type)
+        has_all = accepts_any_name(row.type)
         self._unreported = defaulted_names(row.type)
-        self._rows, self._form = None, row_format(row.type)
-        self._is_table, self._seen, self._dropped = is_table, set[str](), set[str]()
+        self._rows = None
+        self._form = row_format(row.type)
+        self._is_table = is_table
+        self._seen = set[str]()
+        self._dropped = set[str]()
         if (form := self._form) is not None:
-            fields, self._rows = dict(form.captured_types()), RowsWithKeys(source, row, form, formats)
+            fields = dict(form.captured_types())
+            self._rows = RowsWithKeys(source, row, form, formats)
             self._unreported = set(fields).difference(form.key_columns)
         read = formats.payload_reader(source.topic, source.format)
         self._events = ChangeEventReader(
@@ -273,7 +280,8 @@ class StreamChanges:
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert database change events to records that hold the new rows. Pass invalid events to `reject`."""
-        batch, rows = _Batch(framed(records, self._decoder.source)), []
+        batch = _Batch(framed(records, self._decoder.source))
+        rows = []
         for events, keys, times in self._decoder.ordinary(batch):
             batch.add(events, keys, events.rows, times)
         for record in batch.pending():
@@ -316,14 +324,16 @@ class TableChanges:
         self._topic = source.topic
         self._decoder = _EventDecoder(source, row, formats, is_table=True, unreadable_value=unreadable_value)
         self._serde = ValueSerde(row, is_external=True)
-        self._has_user_class, self._has_hooks = row_format(row.type) is None, not row.is_json_object
+        self._has_user_class = row_format(row.type) is None
+        self._has_hooks = not row.is_json_object
         # The latest finished snapshot of each connector that writes to the topic, by partition and connector.
         self._reported: dict[tuple[int, int], SnapshotMark] = {}
         self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Return a message for each change, and messages that report the progress of snapshots."""
-        batch, messages = _Batch(framed(records, self._decoder.source), self.partitions), []
+        batch = _Batch(framed(records, self._decoder.source), self.partitions)
+        messages = []
         for events, keys, times in self._decoder.ordinary(batch):
             batch.add(events, keys, self._changes(batch, events, times), times)
         # A run is a series of events with the same partition, connector and snapshot header. This loop sees only the
@@ -363,7 +373,8 @@ class TableChanges:
         writer, mark = self._snapshot_of(batch.cells[batch.cell_indexes[events.at[0]]])
         partitions = self.partitions if isinstance(self.partitions, int) else self.partitions[events.at]
         shared = writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, partitions
-        (time, within), sent = events.order, batch.records.timestamps[events.at]
+        time, within = events.order
+        sent = batch.records.timestamps[events.at]
         origins = *shared, batch.records.offsets[events.at], times, np.where(time, time, sent), within * (time > 0)
         return captured_format.encode_changes(origins, events.rows, np.full(len(sent), not mark) & events.is_read)
 
@@ -410,7 +421,8 @@ class TableChanges:
         if _capture_headers(record.cell).is_carrier:
             return []
         key, event = self._decoder.decode(record)
-        table, order = zlib.crc32(event.table.encode()), event.order or (record.timestamp, 0)
+        table = zlib.crc32(event.table.encode())
+        order = event.order or (record.timestamp, 0)
         record = record._replace(timestamp=_event_time(record, event))
         snapshot = 0 if mark is None or event.is_truncate else mark.id
         origin = EventOrigin(writer, table, snapshot, self._partition(record), record.offset, record.timestamp, order)
@@ -471,7 +483,8 @@ def _by_headers(batch: _Batch) -> Iterator[tuple[bytes | None, Numbers]]:
     Consecutive records with the same connector and snapshot header form a run. The first and the last record of a run
     are left out, because they may have to report the progress of a snapshot.
     """
-    numbers, marks = dict[bytes | None, int](), [_capture_headers(cell)[:2] for cell in batch.cells]
+    numbers = dict[bytes | None, int]()
+    marks = [_capture_headers(cell)[:2] for cell in batch.cells]
     groups = np.array([numbers.setdefault(cell, len(numbers)) for cell in batch.cells])[batch.cell_indexes]
     firsts = batch.cell_indexes.searchsorted(np.flatnonzero(list(map(ne, marks, [None, *marks]))))
     firsts = np.append(firsts, batch.partition_starts)

@@ -23,7 +23,8 @@ class ChangeShuffleWriter(ShuffleWriter):
 
     def _send(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""
-        start, sender = 0, owner_at(senders, 0)
+        start = 0
+        sender = owner_at(senders, 0)
         for index in are_null(frame[GROUP_KEY]).nonzero()[0].tolist():
             if start < index:
                 super()._send(frame[start:index], sender)

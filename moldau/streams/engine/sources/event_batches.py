@@ -69,7 +69,8 @@ def read_events(
     values = lines_of(records.value_column(places)) if spans is None else spans.taken(places)
     if len(at := (values.sizes < 0).nonzero()[0]):
         yield EventColumns(at, np.ones(len(at), np.bool_), nulls(len(at)))
-    is_left, renamed = values.sizes > 0, reader.count_renames(records.timestamps.min())
+    is_left = values.sizes > 0
+    renamed = reader.count_renames(records.timestamps.min())
     if headers.texts or headers.values or renamed != reader.count_renames(records.timestamps.max()):
         return
     originals = None
@@ -95,7 +96,8 @@ def read_events(
             fixed = [*_FIXED, path or ("__op",)] if is_delete else _FIXED  # A delete must not match an insert.
             matches = Matches(values.taken(at), opened, fixed, decode)
             is_left[at[matches.at]] = False
-            events, outputs = _events(matches, at, table, b"d" if is_delete else b"cru"), {}
+            events = _events(matches, at, table, b"d" if is_delete else b"cru")
+            outputs = {}
             types = reduce(ColumnType.of, path, effective_type(types, headers.value_type))
             for field, name, convert in () if is_delete else reader.conversions(tuple(row), types, headers, renamed):
                 rule = cell_rule(types.of(name), reader.fields.get(field, mi.AnyType()))
@@ -105,18 +107,22 @@ def read_events(
 
 def _events(matches: Matches, at: Numbers, table: str, operations: bytes) -> EventColumns:
     """Read the operations and times of events. `table` is empty if the events are flattened."""
-    is_valid, is_read = np.ones(len(matches.at), np.bool_), False
+    is_valid = np.ones(len(matches.at), np.bool_)
+    is_read = False
     if (cell := matches.cells.get(("op" if table else "__op",))) is not None:
         data, begins, sizes = matches.spans(cell)
         letters = data[begins + 1]
-        is_valid, is_read = (sizes == len('"c"')) & np.isin(letters, list(operations)), letters == ord("r")
+        is_valid = (sizes == len('"c"')) & np.isin(letters, list(operations))
+        is_read = letters == ord("r")
     changed = matches.integers("__source_ts_ms")
     time = within = np.zeros(len(is_valid), np.int64)
     if table:
-        changed, time = matches.integers("source", "ts_ms"), matches.integers("ts_ms")
+        changed = matches.integers("source", "ts_ms")
+        time = matches.integers("ts_ms")
         for path in ("source", "lsn"), ("ts_ns",), ("source", "pos"):
             within = within if within.all() else np.where(within, within, matches.integers(*path))
-    order, is_valid = (np.maximum(time, 0), within), is_valid & (within >= 0)
+    order = (np.maximum(time, 0), within)
+    is_valid = is_valid & (within >= 0)
     return EventColumns(at[matches.at], is_valid, nulls(len(is_valid)), table, np.maximum(changed, 0), order, is_read)
 
 
@@ -149,7 +155,8 @@ def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, decl
     """
     with suppress(*UNREADABLE):
         (sample, types), lines = read(keys[0]), lines_of(keys)
-        names, rule = form.key_columns if form else list(sample), CellRule(INT | TEXT | UUID)
+        names = form.key_columns if form else list(sample)
+        rule = CellRule(INT | TEXT | UUID)
         is_plain = all(effective_type(types, declared).of(name).name in PLAIN_TYPES for name in names)
         if is_plain and sample.keys() == set(names):
             outputs = [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
@@ -172,7 +179,8 @@ def read_rows(form: RowFormat, values: ValueSpans, keys: pl.Series) -> list[byte
     its record key. The objects may omit a key of one column. Any other object gives None.
     """
     with suppress(*UNREADABLE):
-        matches, outputs = Matches(values, decode=lambda _path, _index, text: text), {}
+        matches = Matches(values, decode=lambda _path, _index, text: text)
+        outputs = {}
         spellings = {path[0].encode().lower(): path for path in matches.cells}  # SQL ignores only the case of ASCII.
         for column, kind in form.captured_types().items():
             if path := (column,) if (column,) in matches.cells else spellings.get(column.encode().lower()):

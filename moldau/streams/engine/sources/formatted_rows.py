@@ -71,7 +71,8 @@ class RowsWithKeys:
             plain = read_keys(self._read_key_fields, self._format, records.keys, UNKNOWN_TYPE)[0]
             # Without `key_format`, a key may already have its internal form. `read_rows` checks that.
             plain = plain if self._source.key_format else plain.fill_null(records.keys)
-            keys, rows = plain.to_list(), read_rows(self._format, spans, plain)
+            keys = plain.to_list()
+            rows = read_rows(self._format, spans, plain)
         pending = [index for index, row in enumerate(rows) if row is None or index in retractions]
         for index, value in zip(pending, records.values_at(pending), strict=True):
             try:

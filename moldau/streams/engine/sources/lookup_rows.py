@@ -57,7 +57,8 @@ class GlobalChanges:
     ) -> None:
         self._converter = cache(partial(TableChanges, table, table.value, context.formats))
         self._reject = partial(_reject, table, context)
-        serde, store = ValueSerde(table.value, is_external=True), KeyedStore(context.memory, logged=False)
+        serde = ValueSerde(table.value, is_external=True)
+        store = KeyedStore(context.memory, logged=False)
         self._rows = CapturedRows(
             store, lambda key, time, _, new: put([(key, new)], [time]), lambda row: serde.decode([row])
         )

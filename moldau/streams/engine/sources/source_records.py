@@ -56,7 +56,8 @@ class PlainRecords:
             records = RecordColumns(records.keys, values, records.timestamps, records.offsets, headers=records.headers)
         if self._read_key is None and not self._source.key_types:
             return ConvertedRecords(records)
-        keys, indexes = [], []
+        keys = []
+        indexes = []
         known: dict[bytes | None, bytes | None] = {None: None}
         for index, key in enumerate(records.keys.to_list()):
             try:

@@ -102,7 +102,8 @@ class StreamReader:
             records = self._without_repeats(owners, records, kinds)
 
         def original(at: int) -> OriginalRecord:
-            offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
+            offset = int(records.offsets[at])
+            timestamp = int(records.timestamps[at])
             headers = None if records.headers is None else records.headers[at]
             partition = owner_at(owners, at)
             (value,) = records.values_at([at])
@@ -244,7 +245,10 @@ class StreamReader:
 
     def _one_by_one(self, owners: Owners, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         """Decode the records one at a time, and report the invalid ones. Return None if no record is left."""
-        rows, places, times, nulls = [], [], [], []
+        rows = []
+        places = []
+        times = []
+        nulls = []
         for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
             if value is None and not self.flow.root.is_table:
                 nulls.append(place)
@@ -294,7 +298,8 @@ class StreamReader:
 
 def _converter(flow: Subtopology) -> RecordConverter:
     """Return the converter that fits the records of a subtopology's source."""
-    source, root = flow.policy.source, flow.root
+    source = flow.policy.source
+    root = flow.root
     if not source.changes and (form := row_format(root.value.type)) is not None:
         if form.key_columns:
             return RowsWithKeys(source, root.value, form, flow.formats)

@@ -99,7 +99,8 @@ class AggregationStage:
     def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:
         """Merge the pending partial aggregates, close the windows that have ended, and pass the progress on."""
         self._now_ms = now_ms
-        tables, added = self.partitions, self._merge_together(progress, now_ms)
+        tables = self.partitions
+        added = self._merge_together(progress, now_ms)
         results = {at: tables[at].commit(added.pop(at, None), time, now_ms) for at, time in progress.items()}
         assert not added
         if self._has_windows:
@@ -110,7 +111,8 @@ class AggregationStage:
     def _merge_together(self, progress: Mapping[int, TimeProgress], now_ms: int) -> dict[int, pl.DataFrame]:
         """Merge the pending partial aggregates in one run if they are few. Return the unmerged ones by partition."""
         is_small = self._combined.takes(self.pending_rows, len(self.partitions))
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         if new and is_small:
             return dict(self._combined.merge(*concat_owned(new), progress, now_ms))
         pieces: dict[int, list[pl.DataFrame]] = {}

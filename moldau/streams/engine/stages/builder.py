@@ -54,7 +54,8 @@ class StageBuilder:
 
     def stage(self, topic: str) -> Stage:
         """Create the stage that reads a topic."""
-        engine, plan = self._engine, self._repartitioned.get(topic)
+        engine = self._engine
+        plan = self._repartitioned.get(topic)
         if isinstance(plan, JoinPlan):
             return JoinStage(plan, self._joining(plan), self.flow(plan.step, topic))
         if plan is None:
@@ -71,7 +72,8 @@ class StageBuilder:
         return HeldRows(self.changelog(changelog, partition), self._engine.memory, self._plan.output_epochs)
 
     def _source(self, topic: str) -> SourceStage:
-        engine, copied = self._engine, self._plan.table_sources.get(topic, [])
+        engine = self._engine
+        copied = self._plan.table_sources.get(topic, [])
         readers = [StreamReader(self.flow(root, topic), self._warnings) for root in self._plan.sources.get(topic, [])]
 
         def copiers(partition: int) -> list[TableCopier]:
@@ -82,7 +84,8 @@ class StageBuilder:
 
     def flow(self, root: Step, topic: str) -> Subtopology:
         """Create the subtopology that starts at `root`, and attach its aggregations, joins and operators."""
-        engine, senders = self._engine, self._engine.partitions[topic]
+        engine = self._engine
+        senders = self._engine.partitions[topic]
         write = engine.write_output
         if early_interval_of(root) is not None:
             write = early_writer(write, engine.clock)
@@ -99,7 +102,8 @@ class StageBuilder:
 
     def _attach_targets(self, flow: Subtopology, senders: int) -> None:
         """Connect a subtopology to the stateful steps after it. `senders` is its own number of partitions."""
-        partitions, handover = self._engine.partitions, self._engine.handover
+        partitions = self._engine.partitions
+        handover = self._engine.handover
         for table in self._plan.tables.values():
             if table.root is flow.root and table.repartition:
                 targets = partitions[table.repartition]
@@ -122,7 +126,8 @@ class StageBuilder:
 
     def _table_flow(self, plan: TablePlan | OperatorPlan) -> Subtopology:
         """Create the subtopology after a step that has a changelog, in which it can hold its output."""
-        flow, outputs = self.flow(plan.step, task_topic(plan)), self._engine.outputs
+        flow = self.flow(plan.step, task_topic(plan))
+        outputs = self._engine.outputs
         output = TableOutput(plan.step, flow.sinks, flow.policy, partial(self.held_rows, plan.changelog))
         outputs.tables[plan.step] = output
         if outputs.is_consistent(plan.step) and not self._engine.clock.is_replay:
@@ -145,7 +150,8 @@ class StageBuilder:
         return stage
 
     def table(self, plan: TablePlan) -> AggregationStage:
-        engine, flow = self._engine, self._table_flow(plan)
+        engine = self._engine
+        flow = self._table_flow(plan)
         topics = flow.policy.source.topic, plan.repartition
         inputs = {topic: engine.topic_ids[topic] for topic in topics if topic in engine.topic_ids}
         changelog = partial(self.changelog, plan.changelog)
@@ -162,7 +168,8 @@ class StageBuilder:
 
     def _policy(self, root: Step) -> ErrorPolicy:
         """Return the error policy for the steps that start at `root`."""
-        engine, source = self._engine, self._plan.stream_of(root)
+        engine = self._engine
+        source = self._plan.stream_of(root)
         updates = root.label in self._plan.sql_stages and not root.has_event_time
         return ErrorPolicy(
             source, engine.write_output, engine.dropped, engine.clock, engine.recent_drops, engine.origins, updates

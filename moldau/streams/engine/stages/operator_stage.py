@@ -207,7 +207,8 @@ class OperatorStage(Stage):
         new: Sequence[InputRows] = self._new
         if (combined := self._combined_tasks()) is not None:
             new = combined.run(new, self._inputs[combined.partition], now_ms)
-            written, combined.routed.changed = combined.routed.changed, set()
+            written = combined.routed.changed
+            combined.routed.changed = set()
         self._new = []
         due = self._distribute(new) | self._unfinished
         if self._combination is not None:
@@ -224,7 +225,8 @@ class OperatorStage(Stage):
 
     def _take_reports(self) -> set[int]:
         """Update the input progress of the tasks that have new reports, and return their partitions."""
-        reported, self._reported = self._reported, set()
+        reported = self._reported
+        self._reported = set()
         previous = None
         for task in map(self.tasks.__getitem__, reported):
             # Tasks usually have the same reports. Combining them for each task would take quadratic time.
@@ -239,7 +241,8 @@ class OperatorStage(Stage):
 
     def _combined_tasks(self) -> CombinedTasks | None:
         """Return the instance that runs for all partitions, or None if the tasks must run one by one."""
-        combination, tasks = self._combination, self.tasks
+        combination = self._combination
+        tasks = self.tasks
         if combination is None or self._unfinished or self.pending_rows > COMBINED_ROWS * len(tasks):
             return None
         if all(isinstance(rows.owners, int) and rows.owners == self._new[0].owners for rows in self._new):
@@ -286,7 +289,8 @@ class OperatorStage(Stage):
         budget = self._flow.policy.clock.budget
         self._unfinished = set()
         for task in [task for task in self.tasks.values() if task.partition in due] if due else ():
-            partition, had_time = task.partition, budget.has_time
+            partition = task.partition
+            had_time = budget.has_time
             self._results[partition] = task.advance(self._inputs[partition], now_ms)
             is_waiting = isinstance(task.operator, CapturedTable) and task.operator.is_waiting
             if task.has_backlog or task.cancel_calls or is_waiting:

@@ -27,9 +27,12 @@ def without_time_records(records: RecordColumns, times: SourceTimes) -> RecordCo
 
 def progress_by_partition(times: Mapping[int, SourceTimes]) -> dict[int, TimeProgress]:
     """Return each partition's combined progress. It is computed only once for partitions with equal reports."""
-    results, previous, progress = {}, None, TimeProgress()
+    results = {}
+    previous = None
+    progress = TimeProgress()
     for partition, reported in times.items():
         if previous is None or not reported.equals(previous):
-            previous, progress = reported, reported.progress()
+            previous = reported
+            progress = reported.progress()
         results[partition] = progress
     return results

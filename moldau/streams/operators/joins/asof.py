@@ -48,7 +48,12 @@ from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, t
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
-_STATE, _RIGHT, _EMITTED, _WAITING, _FINAL, _REPLACING = b"s", b"r", b"l", b"w", b"f", b"x"
+_STATE = b"s"
+_RIGHT = b"r"
+_EMITTED = b"l"
+_WAITING = b"w"
+_FINAL = b"f"
+_REPLACING = b"x"
 _ID = slice(9, None)  # extracts the row id from a "w", "f" or "x" key
 _REVISE_MS = milliseconds(REVISE_FOR, "revise_for")
 
@@ -98,7 +103,8 @@ class AsofJoin:
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Process the queued rows, emit the results that are due, and return the time progress of the output."""
         self._now_ms, before = now_ms, _encode(self._state)
-        time, grace_ms = progress.combined, self._node.grace_ms or 0
+        time = progress.combined
+        grace_ms = self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
         # Use the time of the slowest input to decide which results are final. The combined `closing` time is not
         # enough, because it follows the fastest input when all inputs are idle. The other input may still be days
@@ -255,7 +261,8 @@ class AsofJoin:
 
     def _correct(self, key: bytes, place: bytes) -> None:
         """Correct the results of the left rows between the sort position `place` and the next right row."""
-        start, stop = prefix_end(place) or b"", prefix_end(key_prefix(key)) or b""
+        start = prefix_end(place) or b""
+        stop = prefix_end(key_prefix(key)) or b""
         if next(self._store.range(_EMITTED + start, _EMITTED + stop), None) is None:
             return
         stop = next((entry[1:] for entry, _ in self._store.range(_RIGHT + start, _RIGHT + stop)), stop)

@@ -56,13 +56,15 @@ class ChangingJoin:
         Each row must have a join key, and may occur only once in `changes`. Return how much each row's stored count has
         changed. That may be less than requested, because a count stays between 0 and its limit.
         """
-        own, other = self.rows[side], self.rows[1 - side]
+        own = self.rows[side]
+        other = self.rows[1 - side]
         if watches_keys := condition is None and 1 - side in self._single_sides:
             keys = taken(changes.keys, numbered(changes.keys)[0])
             had_rows = own.has_rows(keys)
         before = own.apply(changes)
         after = np.minimum(np.maximum(before + changes.counts, 0), own.most)
-        changes, presence = changes._replace(counts=after - before), np.sign(after) - np.sign(before)
+        changes = changes._replace(counts=after - before)
+        presence = np.sign(after) - np.sign(before)
         if not np.count_nonzero(changes.counts):
             return changes.counts
         matches = self._match(side, changes, presence, condition)
@@ -86,7 +88,8 @@ class ChangingJoin:
 
         `presence` is 1 for a row's first copy, -1 for the removal of its last copy, and otherwise 0.
         """
-        other, matches = self.rows[1 - side], np.zeros(len(presence), np.int64)
+        other = self.rows[1 - side]
+        matches = np.zeros(len(presence), np.int64)
         if not self._has_pairs and condition is None:
             return matches + other.has_rows(changes.keys) if side == LEFT else matches
         tested = (changes.counts if self._has_pairs else presence > 0 if side == LEFT else presence).nonzero()[0]
@@ -94,7 +97,9 @@ class ChangingJoin:
             at = tested[owners]
             if condition is not None:
                 kept = condition(at, rows).nonzero()[0]
-                at, rows, copies = at[kept], taken(rows, kept), copies[kept]
+                at = at[kept]
+                rows = taken(rows, kept)
+                copies = copies[kept]
             np.add.at(matches, at, 1)
             changed = changes.taken(at)
             if self._has_pairs:

@@ -34,7 +34,8 @@ class CurrentLookup(TableLookupOperator):
     def _update(self, frame: pl.DataFrame) -> None:
         """Apply the inserts and retractions of table rows."""
         frame = frame.drop_nulls(GROUP_KEY)
-        keys, rows = frame[GROUP_KEY], self._output.sides[RIGHT].canonical(frame[VALUE])
+        keys = frame[GROUP_KEY]
+        rows = self._output.sides[RIGHT].canonical(frame[VALUE])
         at, counts = summed(signs(frame), keys, rows)
         self._current.apply(Changes(taken(keys, at), taken(rows, at), counts))
 
@@ -45,7 +46,8 @@ class CurrentLookup(TableLookupOperator):
     def _join(self, frame: pl.DataFrame) -> None:
         """Look up the row of each record, and emit the results. An inner join drops unmatched records."""
         (keyed,) = (~are_null(frame[GROUP_KEY])).nonzero()
-        rows, places = nulls(0), np.full(frame.height, -1)
+        rows = nulls(0)
+        places = np.full(frame.height, -1)
         for at, matches, _ in self._current.rows(taken(frame[GROUP_KEY], keyed)):
             places[keyed[at]] = len(rows) + np.arange(len(at))
             rows = pl.concat([rows, matches])
@@ -54,5 +56,6 @@ class CurrentLookup(TableLookupOperator):
             return
         if not self._node.keeps_unmatched and places.min() < 0:
             self._context.drop(UNMATCHED, frame.filter(places < 0))
-            frame, places = frame.filter(places >= 0), places[places >= 0]
+            frame = frame.filter(places >= 0)
+            places = places[places >= 0]
         self._output.emit(with_keys(frame, frame[GROUP_KEY]), frame[VALUE], taken(rows, places))

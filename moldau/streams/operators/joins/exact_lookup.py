@@ -37,7 +37,8 @@ from moldau.streams.state.keyed_store import key_time, time_key
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
-_USED, _FORGOTTEN = b"u", b"U"
+_USED = b"u"
+_FORGOTTEN = b"U"
 _LAST_MS = FOREVER // MICROS_PER_MS - 1
 
 
@@ -97,13 +98,15 @@ class ExactLookup(TableLookupOperator):
         """Look up each record's row at its `as_of` time, and emit the results. Drop records that are too old."""
         values = self._context.values(LEFT, frame)
         times = outcomes(lambda part: self._microseconds(frame[part], values[part]), frame.height)
-        keys, expired = frame[GROUP_KEY].to_list(), []
+        keys = frame[GROUP_KEY].to_list()
+        expired = []
         kept: dict[int, int] = {}
         for index, (key, time) in enumerate(zip(keys, times, strict=True)):
             if isinstance(time, BaseException):
                 self._context.fail(LEFT, reported_row(frame, index), time)  # type: ignore[arg-type]
             elif key is None or time is None or time < BEGINNING:
-                keys[index], kept[index] = None, BEGINNING
+                keys[index] = None
+                kept[index] = BEGINNING
             elif time < self._rows.pruned_until and not self._outlasts_pruning(key, time):
                 expired.append(index)
             else:
@@ -111,7 +114,8 @@ class ExactLookup(TableLookupOperator):
         if expired:
             self._context.drop(EXPIRED, frame[expired])
         if kept:
-            keys, kept_times = [keys[index] for index in kept], list(kept.values())
+            keys = [keys[index] for index in kept]
+            kept_times = list(kept.values())
             self._note_lookups(keys, kept_times)
             self._emit(frame[list(kept)], self._look_up(keys, kept_times))
 

@@ -95,7 +95,8 @@ class CurrentJoin(_JoinOperator):
         return count
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
-        keys, rows = frame[GROUP_KEY], frame[VALUE]
+        keys = frame[GROUP_KEY]
+        rows = frame[VALUE]
         if CANONICAL not in frame.columns or frame[CANONICAL].null_count():
             rows = self._results.output.sides[side].canonical(rows)
         if causes := self._context.clock.causes:
@@ -152,7 +153,8 @@ class MatchFinder(_JoinOperator):
             parts = [changes.taken(((changes.counts > 0) & ~are_null(changes.rows)).nonzero()[0])]
             stored = self._join.rows[RIGHT].rows(changes.keys)
             parts += [Changes(taken(changes.keys, at), rows, -counts) for at, rows, counts in stored]
-            keys, rows = pl.concat(part.keys for part in parts), pl.concat(part.rows for part in parts)
+            keys = pl.concat(part.keys for part in parts)
+            rows = pl.concat(part.rows for part in parts)
             at, counts = summed(np.concatenate([part.counts for part in parts]), keys, rows)
             changes = Changes(taken(keys, at), taken(rows, at), counts)
         self._join.apply(side, changes)

@@ -62,7 +62,8 @@ class JoinedRows:
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
         """Emit new join results and retractions, forget old results, and return the output's time progress."""
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         for frame in new:
             self._pass_on(frame)
         time = progress.combined
@@ -77,7 +78,8 @@ class JoinedRows:
 
         For a retraction, emit the result that was stored for the original record.
         """
-        store, values = self._context.store, []
+        store = self._context.store
+        values = []
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [1] * frame.height
         for (time, key, left, value), change in zip(frame[TIME, KEY, LEFT, VALUE].iter_rows(), changes, strict=True):
             place = time_key(time) + blake2b(key_prefix(key or b"") + left, digest_size=16).digest()

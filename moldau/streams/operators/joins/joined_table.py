@@ -51,7 +51,9 @@ from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput,
 from moldau.streams.state.time_progress import TimeProgress
 
 FEW_ROWS = 192  # Fewer changes than this are faster one by one.
-_FOREIGN_KEY, _SIDE, _IS_NEW = "foreign key", "side", "is new"
+_FOREIGN_KEY = "foreign key"
+_SIDE = "side"
+_IS_NEW = "is new"
 _INSERT = int(ChangeKind.INSERT)  # NumPy is slow with enums.
 _UPDATE_BEFORE = int(ChangeKind.UPDATE_BEFORE)
 _DELETE = int(ChangeKind.DELETE)
@@ -92,7 +94,9 @@ class _Input(NamedTuple):
 
 def _entries(stored: ValueSpans) -> _Entries:
     lists = unpack_any(stored, joined_entry)
-    starts, owners, is_usual = lists.lengths.cumsum() - lists.lengths, lists.owners, lists.lengths == USUAL_LENGTH
+    starts = lists.lengths.cumsum() - lists.lengths
+    owners = lists.owners
+    is_usual = lists.lengths == USUAL_LENGTH
     item = np.concatenate([np.where(are_null(lists.items), -1, np.arange(len(owners))), [-1]])
     rows = np.where(lists.lengths, starts + np.where(is_usual, [[0], [1], [0], [2]], [[0], [1], [2], [3]]), -1)
     place = np.arange(len(owners)) - starts[owners]
@@ -121,7 +125,8 @@ class JoinedTable(StoredTable):
         """Buffer changed left rows or matches, with their foreign keys."""
         if sender.input == LEFT and frame.height >= FEW_ROWS:  # Do not parse the old rows of updates.
             frame = take_rows(frame, last_indexes(frame[GROUP_KEY]))
-        rows, size = frame[VALUE], frame.height
+        rows = frame[VALUE]
+        size = frame.height
         if not self._node.on:
             keys = constant_column("", b"", pl.Binary, size)
         elif sender.input == LEFT:
@@ -149,7 +154,8 @@ class JoinedTable(StoredTable):
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the buffered changes of both sides, and emit the joined rows that changed."""
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         if new and sum(len(part.is_new) for part in new) < FEW_ROWS:
             self._apply_singly(list(chain.from_iterable(part.to_tuples() for part in new)), now_ms)
         elif new:
@@ -210,8 +216,10 @@ class JoinedTable(StoredTable):
 
         Return the new entries, and a mask of those that can be stored in the short form [left, foreign key, right].
         """
-        items, rows = pl.concat([old.items, changes[VALUE], changes[_FOREIGN_KEY]], rechunk=True), old.rows.copy()
-        is_new, is_left = changes[_IS_NEW].to_numpy(), changes[_SIDE].to_numpy() == LEFT
+        items = pl.concat([old.items, changes[VALUE], changes[_FOREIGN_KEY]], rechunk=True)
+        rows = old.rows.copy()
+        is_new = changes[_IS_NEW].to_numpy()
+        is_left = changes[_SIDE].to_numpy() == LEFT
         values = np.arange(len(old.items), len(old.items) + len(owners))
         keys = np.where(are_null(changes[_FOREIGN_KEY]), -1, values + len(owners))
         values[~is_new | are_null(changes[VALUE])] = -1
@@ -223,7 +231,8 @@ class JoinedTable(StoredTable):
         at = last_indexes(matches[0], taken(items, matches[1]))
         matches = matches[:, at[np.concatenate([np.ones(old.matches.shape[1], np.bool_), is_new[~is_left]])[at]]]
         is_current = _are_equal(items, matches[1], rows[1, matches[0]])
-        is_known, rights = (rows[1] < 0) | (not self._node.on), np.full(rows.shape[1], -1)
+        is_known = (rows[1] < 0) | (not self._node.on)
+        rights = np.full(rows.shape[1], -1)
         is_known[matches[0, is_current]], rights[matches[0, is_current]] = True, matches[2, is_current]
         rows[2:] = np.where(is_known, [rows[0], rights], rows[2:])
         is_usual = is_known & (np.bincount(matches[0, ~is_current], minlength=len(rights)) == 0)
@@ -232,7 +241,8 @@ class JoinedTable(StoredTable):
     def _save(self, keys: pl.Series, entries: _Entries, is_usual: Flags) -> None:
         """Store the entries, and delete those that have no row."""
         items, rows, matches = entries
-        exists, matches = ~is_usual | (rows[2:] >= 0).any(axis=0), matches[:, ~is_usual[matches[0]]]
+        exists = ~is_usual | (rows[2:] >= 0).any(axis=0)
+        matches = matches[:, ~is_usual[matches[0]]]
         is_stored = np.array([exists, exists, ~is_usual, exists]).T
         owners = np.concatenate([is_stored.nonzero()[0], matches[0].repeat(2)])
         at = np.concatenate([rows.T[is_stored], matches[1:].T.ravel()])[owners.argsort(kind="stable")]
@@ -250,7 +260,8 @@ class JoinedTable(StoredTable):
 
     def _are_results(self, shown: Numbers) -> Flags:
         """Return for each pair of a left and a right row whether this kind of join includes it."""
-        (has_left, has_right), (no_left, no_right) = shown >= 0, self._node.optional
+        has_left, has_right = shown >= 0
+        no_left, no_right = self._node.optional
         return np.asarray(np.where(has_left, has_right | no_right, has_right & no_left))
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:

@@ -30,7 +30,9 @@ class Migration:
     """
 
     def __init__(self, store: KeyedStore, join: ChangingJoin, has_condition: bool) -> None:
-        self._store, self._join, self._has_condition = store, join, has_condition
+        self._store = store
+        self._join = join
+        self._has_condition = has_condition
         self.cursors = list(_SIDES)  # for each kind of old entry, the key at which the search continues
 
     def move(self, most: int) -> int:

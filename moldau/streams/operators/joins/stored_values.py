@@ -55,7 +55,8 @@ class JoinOutput:
 
     def combined(self, lefts: Rows, rights: Rows) -> list[Any]:
         """Return the joined values. Two dicts give a TypeError if they have different values for the same field."""
-        values, (ours, theirs) = [], self.sides
+        values = []
+        ours, theirs = self.sides
         for left, right in zip(ours.decode(list(lefts)), theirs.decode(list(rights)), strict=True):
             try:
                 values.append(self._combine(left, right))
@@ -67,14 +68,17 @@ class JoinOutput:
         """Emit one result for each record of `frame`, and report the new results that cannot be built."""
         if causes := self._context.clock.causes:
             frame = causes.attach_sides(self._context.plan.step, frame, lefts, rights)
-        result, left = self._context.plan.step.value, self.sides[LEFT].lazy(lefts)
+        result = self._context.plan.step.value
+        left = self.sides[LEFT].lazy(lefts)
         if result is self._types[LEFT]:  # a semi or anti join
             self._context.emit(frame, left)
         elif result.is_struct:
             right = self.sides[RIGHT].lazy(rights)
             self._context.emit(frame, joined_values(left, right, self._types, result, self._combine))
         else:
-            values, kinds, kept = self.combined(lefts, rights), frame[CHANGE].to_list(), []
+            values = self.combined(lefts, rights)
+            kinds = frame[CHANGE].to_list()
+            kept = []
             for at, value in enumerate(values):
                 if not isinstance(value, TypeError):
                     kept.append(at)
@@ -110,7 +114,8 @@ class Results:
 
     def _take(self) -> tuple[list[pl.Series], Numbers]:
         """Remove the buffered results, and return their columns and counts."""
-        parts, self._parts = self._parts, []
+        parts = self._parts
+        self._parts = []
         if self._single:
             frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*self._single, strict=True), strict=True)), _SCHEMA)
             self._single = []

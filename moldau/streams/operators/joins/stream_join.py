@@ -91,7 +91,9 @@ class StreamJoinOperator:
         self._has_pairs = node.how not in LEFT_ONLY
         cache = ChunkCache()
         stores = [SortedRows(context.store, b"%d" % number, cache) for number in range(6)]
-        self._rows, self._waiting, self._unmatched = stores[:2], stores[2:4], stores[4:]
+        self._rows = stores[:2]
+        self._waiting = stores[2:4]
+        self._unmatched = stores[4:]
         self._output = RowQueue(context.store, b"")
         self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
         self._state = msgspec.msgpack.decode(self._kept, type=prepared(StreamJoinState))
@@ -202,7 +204,8 @@ class StreamJoinOperator:
 
         A stored row may already have been emitted as unmatched. If a new row matches it, that result is retracted.
         """
-        order, other = row_order(frame), 1 - side
+        order = row_order(frame)
+        other = 1 - side
         stored = take_rows(self._stored(side, frame), order)
         reports = None if self._has_pairs else every_pair
         if matches := self._partners(side, stored, self._unmatched[other], reports):
@@ -229,9 +232,12 @@ class StreamJoinOperator:
         The time interval is searched in growing slices, because listing all pairs of a frequent key would take
         quadratic time.
         """
-        times, indexes = frame[TIME].to_numpy(), np.arange(frame.height)
-        first, last = self._bound.earliest(LEFT, times), self._bound.latest(LEFT, times)
-        is_sliced, start = frame.height >= _SLICED_ROWS and self._bound.grace_ms != FOREVER, first
+        times = frame[TIME].to_numpy()
+        indexes = np.arange(frame.height)
+        first = self._bound.earliest(LEFT, times)
+        last = self._bound.latest(LEFT, times)
+        is_sliced = frame.height >= _SLICED_ROWS and self._bound.grace_ms != FOREVER
+        start = first
         for shift in _SLICE_SHIFTS if is_sliced else (0,):
             stop = first + ((last - first) >> shift) if shift else last
             if len(indexes) and start[0] <= stop[0]:
@@ -296,7 +302,8 @@ class StreamJoinOperator:
     def _retract(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
         """Apply the retractions in `frame`, and return the remaining inserts."""
         is_retraction = pl.col(CHANGE) < 0
-        retractions, added = frame.filter(is_retraction), frame.filter(~is_retraction)
+        retractions = frame.filter(is_retraction)
+        added = frame.filter(~is_retraction)
         if not retractions.height:
             return added
         codes = np.unique(retractions[CODE].to_numpy())
@@ -362,7 +369,8 @@ class StreamJoinOperator:
 
     def _close(self, side: int, time: TimeProgress) -> None:
         """Emit the rows of an outer side that have no partner and need not wait for one any longer."""
-        due, waiting = [frame for frame in self._candidates[side] if frame.height], self._waiting[side]
+        due = [frame for frame in self._candidates[side] if frame.height]
+        waiting = self._waiting[side]
         self._candidates[side].clear()
         if not self._node.is_eager:
             taken = waiting.take_before(time.closing)
@@ -439,7 +447,8 @@ class StreamJoinOperator:
         retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
         retracted = [rows.with_columns(retraction) for rows in self._retracted]
         frames = [_in_arrival_order(concat_rows(results)) for results in (retracted, self._results) if results]
-        self._retracted, self._results = [], []
+        self._retracted = []
+        self._results = []
         if not frames:
             return
         frame = concat_rows(frames)
@@ -464,7 +473,8 @@ class StreamJoinOperator:
 
         A pair that cannot be combined is reported as a failure.
         """
-        values, failed = [], []
+        values = []
+        failed = []
         sides = [optional_values(self._context, side, frame[_VALUES[side]]) for side in _SIDES]
         for at, pair in enumerate(zip(*sides, strict=True)):
             try:

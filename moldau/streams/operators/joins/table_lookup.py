@@ -35,7 +35,8 @@ from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.row_timelines import RowTimelines, Span
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
-_STREAM, _TABLE = 0, 1
+_STREAM = 0
+_TABLE = 1
 _TIMES_KEY = b"t"
 
 
@@ -84,7 +85,9 @@ class TableLookupOperator:
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
         """Apply table updates, join the records that are ready, and prune the history. Return the time progress."""
-        updates, self._updates, added = self._updates, {}, 0
+        updates = self._updates
+        self._updates = {}
+        added = 0
         for sender, frames in updates.items():
             frame = concat_rows(frames)
             added += frame.height
@@ -214,13 +217,17 @@ class TableLookupOperator:
 
     def _emit(self, frame: pl.DataFrame, partners: list[bytes | None]) -> None:
         """Combine stream records with their table rows, and emit them. An inner join drops unmatched records."""
-        context, matches = self._context, pl.Series(VALUE, partners, pl.Binary)
+        context = self._context
+        matches = pl.Series(VALUE, partners, pl.Binary)
         if matches.null_count() and not self._node.keeps_unmatched:
             is_kept = matches.is_not_null() | pl.Series(self._marker.retractions(frame))
             context.drop(UNMATCHED, frame.filter(~is_kept))
-            frame, matches = frame.filter(is_kept), matches.filter(is_kept)
+            frame = frame.filter(is_kept)
+            matches = matches.filter(is_kept)
         rows = iter(context.values(_TABLE, matches.drop_nulls().to_frame()))
-        left_values, values, places = context.values(_STREAM, frame), [], []
+        left_values = context.values(_STREAM, frame)
+        values = []
+        places = []
         for at, (value, is_null) in enumerate(zip(left_values, matches.is_null(), strict=True)):
             try:
                 values.append(self._node.combine(value, None if is_null else next(rows)))

@@ -47,13 +47,16 @@ class CandidateFilter:
         self._groups = [name for expr in node.by for name in fields_of(expr)]
         (self._lead,) = fields_of(node.order[0].of)
         self._fields = list(dict.fromkeys([*self._groups, *node.columns]))
-        lead, is_descending = pl.col("lead"), node.order[0].is_descending
+        lead = pl.col("lead")
+        is_descending = node.order[0].is_descending
         if limit == 1:
             best = lead.max() if is_descending else lead.min()
-            self._leads_all, self._leads_group = lead == best, lead == best.over("group")
+            self._leads_all = lead == best
+            self._leads_group = lead == best.over("group")
         else:
             rank = lead.rank("dense" if kind == "dense_rank" else "min", descending=is_descending)
-            self._leads_all, self._leads_group = rank <= limit, rank.over("group") <= limit
+            self._leads_all = rank <= limit
+            self._leads_group = rank.over("group") <= limit
 
     def combine(self, batch: ColumnBatch) -> list[ColumnBatch]:
         """Drop the stream records that cannot be among the top N of their group.
@@ -120,10 +123,12 @@ def _best_rows(lead: pl.Series, groups: Sequence[pl.Series], *, is_descending: b
 
     This uses NumPy, which is faster than a polars query.
     """
-    values, better = lead.to_numpy(), np.maximum if is_descending else np.minimum
+    values = lead.to_numpy()
+    better = np.maximum if is_descending else np.minimum
     if not groups:
         return np.flatnonzero(values == better.reduce(values))
-    firsts, best = _group_numbers(groups), values.copy()
+    firsts = _group_numbers(groups)
+    best = values.copy()
     better.at(best, firsts, values)
     return np.flatnonzero(values == best[firsts])
 

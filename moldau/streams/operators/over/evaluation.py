@@ -32,7 +32,8 @@ class Evaluator:
             set_ranks(rows[index], rows[index - 1] if index else None)
         results, totals = zip(*(column.evaluate(rows, affected) for column in self._columns), strict=True)
         for index, texts, states in zip(affected, zip(*results, strict=True), zip(*totals, strict=True), strict=True):
-            rows[index].results, rows[index].totals = json_array(texts), states
+            rows[index].results = json_array(texts)
+            rows[index].totals = states
 
 
 def set_ranks(row: Row, previous: Row | None) -> None:
@@ -49,7 +50,8 @@ class _Column:
         self, node: OverNode, index: int, function: WindowFunction, failed: Callable[[Exception], None]
     ) -> None:
         self._index = index
-        self._kind, self._aggregate = function.kind, function.aggregate
+        self._kind = function.kind
+        self._aggregate = function.aggregate
         self._bounds = node.bounds(function)
         self._is_cumulative = is_cumulative(function)
         self._fold = (
@@ -58,7 +60,8 @@ class _Column:
 
     def evaluate(self, rows: Sequence[Row], affected: range) -> tuple[Iterable[bytes], Iterable[Any]]:
         """Return the JSON results and the running totals of the affected rows."""
-        fold, no_totals = self._fold, repeat(None, len(affected))
+        fold = self._fold
+        no_totals = repeat(None, len(affected))
         if self._aggregate is None:
             which = RANKS.index(self._kind)
             return [b"%d" % rows[index].ranks[which] for index in affected], no_totals
@@ -104,7 +107,8 @@ def _edges(offset: float | None, unit: str, rows: Sequence[Row], affected: range
         return [search(numbers, numbers[index] + offset) for index in affected]
     # This is a RANGE frame. Rows whose sort value is null or NaN have no position, and sort before or after all other
     # rows. The frame of such a row consists of the rows with the same sort key.
-    positions, orders = [row.position for row in rows], [row.order for row in rows]
+    positions = [row.position for row in rows]
+    orders = [row.order for row in rows]
     known = [position for position in positions if position is not None]
     skipped = positions.index(known[0]) if known else 0
     return [

@@ -82,7 +82,9 @@ class Fold(NamedTuple):
                 continue
             if start > middle:
                 suffixes = [None, *accumulate(reversed(terms[start:stop]), lambda later, term: self.merge(term, later))]
-                middle, end, rest = stop, stop, None
+                middle = stop
+                end = stop
+                rest = None
             for term in terms[end:stop]:
                 rest = self.merge(rest, term)
             end = stop
@@ -161,12 +163,14 @@ def from_all_terms(aggregate: Aggregate, terms: Sequence[Any], frames: Iterable[
 
 def _collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distinct: bool) -> Iterator[bytes]:
     """Yield the values of each window frame as a sorted JSON array."""
-    previous, result = None, b""
+    previous = None
+    result = b""
     for spans in frames:
         if spans != previous:
             items = [tuple(term[0]) for start, stop in spans for term in terms[start:stop] if term is not None]
             items.sort(key=itemgetter(0))
-            previous, result = spans, json_array(text for _, text in (dict.fromkeys(items) if distinct else items))
+            previous = spans
+            result = json_array(text for _, text in (dict.fromkeys(items) if distinct else items))
         yield result
 
 

@@ -42,7 +42,10 @@ from moldau.streams.operators.over.trailing_rows import store_trailing
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
-_PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"
+_PENDING = b"p"
+_ROWS = b"r"
+_APPLIED = b"a"
+_EXPIRED_BEFORE = b"t"
 
 
 class _Pending(NamedTuple):
@@ -90,8 +93,10 @@ class OverOperator:
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the changes that are due, delete unneeded rows, and return the time progress of the output."""
-        times, node = progress.combined, self._node
-        frames, self._frames = self._frames, []
+        times = progress.combined
+        node = self._node
+        frames = self._frames
+        self._frames = []
         for _, alike in groupby(frames, lambda frame: VALUE in frame.columns):
             if (frame := self._without_trailing(concat_rows(list(alike)))).height:
                 self._hold(_by_group(frame))
@@ -213,7 +218,9 @@ class OverOperator:
 
         All changes with the same group and due time are taken together, so that no result reflects only some of them.
         """
-        changes, prefix, count = defaultdict[tuple[int, bytes], list[RowChange]](list), b"", 0
+        changes = defaultdict[tuple[int, bytes], list[RowChange]](list)
+        prefix = b""
+        count = 0
         while self._new and count < most_rows:
             group, new = self._new.popitem()  # `advance` has put the lowest group key last.
             if new:
@@ -240,7 +247,8 @@ class OverOperator:
         count = 0
         stop = _APPLIED + time_key(max(closed, self._expired_before))
         for key, data in islice(self._store.range(_APPLIED, stop), most_groups):
-            due, (group_key, applied_ms) = key_time(key[1:]), _decode_applied(data)
+            due = key_time(key[1:])
+            group_key, applied_ms = _decode_applied(data)
             if due >= self._expired_before and now_ms < applied_ms + self._node.revise_ms:
                 break
             if self._node.window is None:

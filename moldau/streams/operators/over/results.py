@@ -20,7 +20,8 @@ class Results:
     def __init__(self, node: OverNode, context: OperatorContext) -> None:
         self._node = node
         self._output = RowChanges(context, ChangeKind.RETRACT if node.is_timed else ChangeKind.DELETE)
-        self._values, self._columns = ValueSerde(node.of), ValueSerde(node.result_type())
+        self._values = ValueSerde(node.of)
+        self._columns = ValueSerde(node.result_type())
         self._results: list[Change] = []
 
     def add(self, group_key: bytes, update: GroupUpdate, time: int) -> None:
@@ -39,7 +40,8 @@ class Results:
 
     def flush(self) -> None:
         """Emit the buffered results. Call this before adding a second update for the same group and window."""
-        results, self._results = self._results, []
+        results = self._results
+        self._results = []
         if self._node.is_timed and self._node.window is None:
             results.sort(key=lambda change: (change[2] is None, change[1]))  # retractions first, and then by time
         self._output.emit(results, self._decoded)

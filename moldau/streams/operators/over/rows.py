@@ -180,7 +180,8 @@ class RowBuilder:
 
     def _arguments(self, aggregate: Aggregate, frame: pl.DataFrame, values: Sequence[Any]) -> Sequence[Any]:
         """Return the aggregate's input value for each record."""
-        of, value = aggregate.of, self._node.of
+        of = aggregate.of
+        value = self._node.of
         if of is None:
             return values
         if aggregate.passes_values and is_stored_field(of, value):

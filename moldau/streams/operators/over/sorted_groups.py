@@ -63,7 +63,8 @@ class SortedGroups:
         self._node = node
         self._store = store
         self._evaluator = Evaluator(node, failed)
-        self._back, self._ahead = node.reach(-1), node.reach(1)
+        self._back = node.reach(-1)
+        self._ahead = node.reach(1)
         self._writes: dict[bytes, bytes | None] = {}
         # For some groups, a store key from which on no row is in the top-N. Only `_leading` can make it invalid.
         self.cutoffs: dict[bytes, bytes] = {}
@@ -255,9 +256,12 @@ def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool
     if reach.is_unbounded:
         return list(entries)
     taken: list[Entry] = []
-    groups, order, origin = 0, edge.order, edge.position
+    groups = 0
+    order = edge.order
+    origin = edge.position
     for key, row in entries if one_more or reach != _NO_REACH else ():
-        groups, order = groups + (row.order != order), row.order
+        groups = groups + (row.order != order)
+        order = row.order
         is_near = origin is not None and row.position is not None and abs(row.position - origin) <= reach.distance
         if len(taken) >= reach.rows and groups > reach.groups and not is_near:
             return [*taken, (key, row)] if one_more else taken

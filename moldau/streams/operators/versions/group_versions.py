@@ -42,7 +42,10 @@ from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, t
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, Span
 from moldau.streams.state.time_progress import TimeProgress
 
-_PENDING, _APPLIED, _ORDER, _NUMBERS = b"P", b"A", b"O", b"N"
+_PENDING = b"P"
+_APPLIED = b"A"
+_ORDER = b"O"
+_NUMBERS = b"N"
 _PLACE_BYTES = 17  # the size of `time + order` at the end of a store key
 _SCHEMA = {GROUP_KEY: pl.Binary, KEY: pl.Binary, VALUE: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8}
 
@@ -73,7 +76,8 @@ class GroupVersions(VersionsOperator):
         """Store each row version as a pending addition at its start and a pending retraction at its end."""
         counts: Counter[tuple[int, tuple[bytes, ...]]] = Counter()
         rows = with_metadata(frame, VALUE, self._metadata_parts)[GROUP_KEY, KEY, VALUE].iter_rows()
-        ends, changes = cells(frame, UNTIL, FOREVER), cells(frame, CHANGE, 1)
+        ends = cells(frame, UNTIL, FOREVER)
+        changes = cells(frame, CHANGE, 1)
         for row, start, end, change in zip(rows, frame[TIME], ends, changes, strict=True):
             counts[max(start, self._floor), row] += 1 if change > 0 else -1
             if end < FOREVER:
@@ -94,7 +98,8 @@ class GroupVersions(VersionsOperator):
             with stored_values(self._options.name):
                 is_done = context.in_pieces(partial(self._apply, FOREVER if time.idle or time.ended else time.closing))
             if is_done:
-                self._awaited, self._reported = {}, (time, context.output_offsets)
+                self._awaited = {}
+                self._reported = (time, context.output_offsets)
             else:
                 self._reported = (time.held_back(self._pending_time()), {})
         self._prune()

@@ -19,7 +19,9 @@ from moldau.streams.operators.versions.spans import INPUT, VersionsOperator, dec
 from moldau.streams.state.keyed_store import key_prefix
 from moldau.streams.state.row_timelines import Span, spans_between
 
-_RIGHT, _LEFT, _NULL = b"r", b"l", b"n"
+_RIGHT = b"r"
+_LEFT = b"l"
+_NULL = b"n"
 
 RankedPair = tuple[int, bytes | None, bytes | None]
 
@@ -46,12 +48,14 @@ class JoinVersions(VersionsOperator):
         """Store new versions of a right row, and emit the changed results of the left rows that refer to it."""
         if not (changes := self._rows.assign(_RIGHT + key, spans)):
             return
-        prefix, owner = _LEFT + key_prefix(key), self._owner(key)
+        prefix = _LEFT + key_prefix(key)
+        owner = self._owner(key)
         for entry in self._rows.history.keys_with(prefix) if self._join.on else [prefix + key]:
             lefts = self._rows.versions_from(entry, changes[0].start)
             for change in changes:
                 for start, end, left in spans_between(lefts, change.start, change.end):
-                    old, new = self._pair(left, change.old), self._pair(left, change.new)
+                    old = self._pair(left, change.old)
+                    new = self._pair(left, change.new)
                     self._results.add(entry[len(prefix) :], start, end, old, new, owner)
 
     def _update_left(self, key: bytes | None, left_key: bytes, spans: list[Span]) -> None:
@@ -61,7 +65,8 @@ class JoinVersions(VersionsOperator):
         rights = [] if key is None else self._rows.versions_from(_RIGHT + key, changes[0].start)
         for change in changes:
             for start, end, right in spans_between(rights, change.start, change.end):
-                old, new = self._pair(change.old, right), self._pair(change.new, right)
+                old = self._pair(change.old, right)
+                new = self._pair(change.new, right)
                 self._results.add(left_key, start, end, old, new, self._owner(key))
 
     def _owner(self, key: bytes | None) -> bytes:

@@ -35,13 +35,18 @@ from moldau.streams.state.time_progress import UNKNOWN, TimeProgress, combined_p
 
 logger = logging.getLogger("moldau.streams")
 
-UNTIL, OWNER, RANK, INPUT = "\0until", "\0owner", "\0rank", "\0input"
-BACKDATED, ACTUAL = b"\0", b"\1"
+UNTIL = "\0until"
+OWNER = "\0owner"
+RANK = "\0rank"
+INPUT = "\0input"
+BACKDATED = b"\0"
+ACTUAL = b"\1"
 # Limits the pruning in one commit. A commit may delete as many versions as it adds, plus this number.
 PRUNED_AT_ONCE = 20_000
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWNER: pl.Binary, RANK: pl.Binary}
-_INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
+_INSERT = int(ChangeKind.INSERT)
+_DELETE = int(ChangeKind.DELETE)
 _BATCH_ROWS = 1 << 16
 _HORIZON = b"H"
 
@@ -105,7 +110,10 @@ class SpanWriter:
 
     def flush(self) -> None:
         """Emit the buffered changes of row versions as one batch. Skip values that decode to None."""
-        records, values, self._records, self._values = self._records, self._values, [], []
+        records = self._records
+        values = self._values
+        self._records = []
+        self._values = []
         if records:
             rows = self._decode(values)
             frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*records, strict=True), strict=True)), _SCHEMA)
@@ -164,7 +172,8 @@ class VersionsOperator(ABC):
 
         Also prune old row versions. Return the time progress of the output.
         """
-        history, known = self._rows.history, self._rows.history.prunable
+        history = self._rows.history
+        known = self._rows.history.prunable
         if self._options.backdating is Backdating.NONE and not self._options.is_exact:
             # Emit no changes for times whose row versions have been pruned. The operator no longer knows which rows it
             # emitted for those times. A downstream aggregation must never get the deletion of a row that it has not

@@ -61,8 +61,11 @@ class ClusterStorage:
     """Reads and writes a program's topics, offsets and manifest in a cluster."""
 
     def __init__(self, program: ProgramContext, cluster: Admin) -> None:
-        self._plan, self._connection, self._cluster = program.plan, program.connection, cluster
-        self._stopping, self._registry = program.stopping, program.registry
+        self._plan = program.plan
+        self._connection = program.connection
+        self._cluster = cluster
+        self._stopping = program.stopping
+        self._registry = program.registry
         self.manifests = ManifestTopic(self._plan.app, self._connection, cluster)
         self._lock = GroupLock(program, cluster)
         self._graph = ProgramGraph(self._plan)
@@ -136,7 +139,8 @@ class ClusterStorage:
             return TopicExtent("", [])
         (details,) = self._cluster.topics([topic])
         with BulkReader(self._connection) as reader:
-            starts, ends = reader.offsets(details.keys, EARLIEST), reader.offsets(details.keys, LATEST, with_open=True)
+            starts = reader.offsets(details.keys, EARLIEST)
+            ends = reader.offsets(details.keys, LATEST, with_open=True)
         return TopicExtent(details.id, [range(starts[place], ends[place]) for place in sorted(details.keys)])
 
     def is_only_compacted(self, topic: str) -> bool | None:
@@ -245,7 +249,8 @@ class ClusterStorage:
 
     def open_writer(self, topics: Collection[str]) -> None:
         """Open the transactional producer that writes a rebuild's results to these topics."""
-        app, refusals = self._plan.app, RejectedRecords()
+        app = self._plan.app
+        refusals = RejectedRecords()
         timeout = TransactionTimeout(self._connection.settings, stages=len(self._plan.stages))
         refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
         self._lock.check()
@@ -286,7 +291,8 @@ class ClusterStorage:
 
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:
         """Commit the buffered records, the manifest and the offsets in one transaction."""
-        plan, counts = self._plan, self.partition_counts(())
+        plan = self._plan
+        counts = self.partition_counts(())
         keyed = {topic: counts[topic] for topic in keyed_topics(plan)}
         codec = offset_metadata.OffsetMetadataCodec(plan, topic_ids(self._cluster, plan), keyed)
         offsets = {place: stored for place, stored in self._committed().items() if place[0] not in self.replaced}
@@ -309,7 +315,9 @@ class ClusterStorage:
         """Write the buffered records, and return the writer so that the caller can commit."""
         assert self._writer is not None
         self._lock.check()
-        records, self._uncommitted, self._uncommitted_bytes = self._uncommitted, [], 0
+        records = self._uncommitted
+        self._uncommitted = []
+        self._uncommitted_bytes = 0
         for record in records:
             try:
                 self._writer.write(*record)

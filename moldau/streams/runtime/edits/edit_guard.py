@@ -63,7 +63,8 @@ class EditGuard:
     """
 
     def __init__(self, program: ProgramContext, policy: EditPolicy) -> None:
-        self._program, self._policy = program, policy
+        self._program = program
+        self._policy = policy
         self._editor = ProgramEditor(program.plan)
         self._mode = policy.mode
         self._rebuilds = 0
@@ -99,7 +100,8 @@ class EditGuard:
             resources.report = report
             try:
                 manifest = self._prepare_within_limits(resources)
-                self._rebuilds, self.forced_epoch = manifest.rebuilds, manifest.forced_epoch
+                self._rebuilds = manifest.rebuilds
+                self.forced_epoch = manifest.forced_epoch
             except RebuildInterrupted:
                 logger.warning("the rebuild was interrupted; the same command continues it")
                 return False
@@ -112,7 +114,8 @@ class EditGuard:
         # Rebuild only at startup, and not when the worker reconnects. By then, the state may belong to a newer version
         # of the program.
         self._mode = OnEdit.STOP
-        on_accepted, self.on_accepted = self.on_accepted, None
+        on_accepted = self.on_accepted
+        self.on_accepted = None
         if on_accepted is not None:
             on_accepted()
         return True
@@ -186,7 +189,8 @@ class EditGuard:
 
     def _connect(self, cluster: Admin, user_loop: UserLoop) -> ReplayResources:
         """Connect to the program's stored state, and return the resources that a rebuild would use."""
-        options, registry = self._program.options, self._program.registry
+        options = self._program.options
+        registry = self._program.registry
         limit = SizeLimit.from_settings(self._program.connection.settings)
         self._storage = ClusterStorage(self._program, cluster)
         self._is_recorded = False
@@ -205,7 +209,8 @@ class EditGuard:
         A rebuild of the state must know all output topics. If a stateful program does not declare them, the returned
         function therefore saves each topic's name.
         """
-        targets, graph = RouteTargets(self._program.connection), self._editor.graph
+        targets = RouteTargets(self._program.connection)
+        graph = self._editor.graph
 
         def exists(topic: str) -> bool:
             if is_present := targets.exists(topic):

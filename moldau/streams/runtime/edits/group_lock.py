@@ -36,7 +36,9 @@ class GroupLock:
     """A lock on a program, held by being the only member of its consumer group."""
 
     def __init__(self, program: ProgramContext, cluster: Admin) -> None:
-        self._app, self._cluster, self._stopping = program.plan.app, cluster, program.stopping
+        self._app = program.plan.app
+        self._cluster = cluster
+        self._stopping = program.stopping
         self._topic = next(iter(program.plan.sources))  # any topic that the program may read
         self._wait_s = program.options.rebuild_wait_ms / 1000
         self._connection = program.connection.with_settings({STRATEGY: "roundrobin", "client.id": _CLIENT_ID})
@@ -77,7 +79,8 @@ class GroupLock:
 
     def _await_empty_group(self, is_needed: Callable[[], bool]) -> bool:
         """Wait until the group has no members. Return False if the lock is no longer needed."""
-        began_s, warnings = time.monotonic(), LogLimiter(logger)
+        began_s = time.monotonic()
+        warnings = LogLimiter(logger)
         while (members := self._members()) and not self._stopping.is_requested:
             warnings.warn(
                 "the rebuild waits until the other processes of %s have stopped, and then takes over", self._app
@@ -100,7 +103,8 @@ class GroupLock:
     def _joined(self) -> Iterator[None]:
         """Join the group without fetching, and keep the membership alive on a thread during the block."""
         settings = {"group.id": self._app, "enable.auto.commit": False, "session.timeout.ms": _SESSION_TIMEOUT_MS}
-        assigned, leaving = Event(), Event()
+        assigned = Event()
+        leaving = Event()
 
         def assign(consumer: Consumer, _partitions: list[TopicPartition]) -> None:
             consumer.assign([])  # take no partitions, so that nothing is fetched

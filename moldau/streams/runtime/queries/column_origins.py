@@ -68,7 +68,9 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
     A `map` function could compute a field from anything, so the origin is then unknown. The exception is a function
     that is marked with `keeps_fields`. Such a function never copies one field's value into another existing field.
     """
-    origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()
+    origin = ColumnOrigin()
+    pending = [(table, field)]
+    seen = set[tuple[Step, str]]()
     while pending:
         step, name = place = pending.pop()
         if name.startswith((_ANYTHING, _HEADERS)):
@@ -76,7 +78,8 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
         if place in seen:
             continue
         seen.add(place)
-        what, inputs = step.what, graph.inputs[step]
+        what = step.what
+        inputs = graph.inputs[step]
         # The join's second input holds encoded rows, so follow the right table itself instead.
         if isinstance(what, ForeignKeyJoinNode):
             inputs = [inputs[0], graph.inputs[graph.inputs[inputs[1]][0]][1]]

@@ -51,7 +51,8 @@ def http_routes(
         return {"status": "healthy"}
 
     def query(request: RestRequest) -> TableQuery:
-        name, tables = request.path["name"], queried_tables(running().plan)
+        name = request.path["name"]
+        tables = queried_tables(running().plan)
         if name not in tables:
             changelogs = request.caller.allowed_topics(
                 AclOperation.READ, [known.changelog for known in tables.values()]

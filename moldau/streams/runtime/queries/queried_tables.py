@@ -224,13 +224,15 @@ def _grouped_table(
     """Describe an aggregation, whichever engine computes it."""
     fixed = Windowing.NONE if group.window is None else Windowing.FIXED
     windowing = Windowing.DYNAMIC if isinstance(plan.what, DynamicWindowNode) else fixed
-    place, kinds = (plan.what.name, plan.changelog, topic, bool(plan.repartition)), group.kinds
+    place = (plan.what.name, plan.changelog, topic, bool(plan.repartition))
+    kinds = group.kinds
     return QueriedTable(*place, list(kinds.values()), list(kinds), {**columns, **kinds}, windowing, group.has_nulls)
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     """Describe an operator's state as a table for queries. Return None if it cannot be queried."""
-    what, names = plan.what, column_names(plan.step.value)
+    what = plan.what
+    names = column_names(plan.step.value)
     columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
     if isinstance(what, MaterializedNode | RecentResultsNode):
         return _results_table(plan, what, columns, [names[name] for name in what.key_fields])
@@ -322,7 +324,8 @@ class _AggregatePartition:
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
         """Yield pages of the aggregation results that match a query."""
-        aggregator, by = self._table.aggregator, query.by
+        aggregator = self._table.aggregator
+        by = query.by
         kinds = list(zip(aggregator.columns, aggregator.kinds, strict=True))
         for parts in self._parts(query, window):
             frame = aggregator.finish(parts, ignore_failure)
@@ -334,7 +337,8 @@ class _AggregatePartition:
 
     def _parts(self, query: RowQuery, window: int) -> Iterator[pl.DataFrame]:
         """Yield the stored partial aggregates of a window that a query needs."""
-        view, start = self._table.queried, query.start
+        view = self._table.queried
+        start = query.start
         if query.key:
             yield view.find(window, query.key)
         elif not query.by:
@@ -413,7 +417,8 @@ class _OperatorPartition:
 
     def _as_row(self, key: bytes, row: Any) -> Row:
         """Convert a stored key and value to a dict for a query response."""
-        what, table = self._task.plan.what, self._table
+        what = self._task.plan.what
+        table = self._table
         if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
             plain = plain_key(key) if table.has_nulls else key
             group: Any = None if plain is None else key_decoder(table.keys)(plain)

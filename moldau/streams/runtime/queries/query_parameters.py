@@ -30,7 +30,8 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
 
     `window` must be a time, or absent. The caller must first remove `window=latest` and resolve `window=closed`.
     """
-    first, order = given.get("first", "100"), given.get("order", "desc")
+    first = given.get("first", "100")
+    order = given.get("order", "desc")
     if not first.isdecimal() or len(first) > 9 or int(first) > MAX_ROWS:
         raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")
     if order not in ("asc", "desc"):

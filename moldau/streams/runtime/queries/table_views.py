@@ -52,7 +52,8 @@ class TableView:
 
         Sessions and sliding windows differ by key, and are not listed.
         """
-        starts, table = (window for reader in self._partitions() for window in reader.windows()), self._table()
+        starts = (window for reader in self._partitions() for window in reader.windows())
+        table = self._table()
         return [] if table is None else table.kept_windows(starts)
 
     def closed(self) -> int | None:
@@ -152,7 +153,8 @@ class TableView:
         table = self._table()
         if table is None:
             return []
-        query, rows = self.resolved(table, query), list[Row]()
+        query = self.resolved(table, query)
+        rows = list[Row]()
         for partition in self._partitions():
             windows = [query.window or 0]
             if table.windowing is Windowing.FIXED and query.has_times:
@@ -194,7 +196,8 @@ class TableView:
 
     def _returned(self, query: RowQuery) -> list[Row]:
         """Run a query, and remove any hidden key column from its rows."""
-        rows, table = self.select(query), self._table()
+        rows = self.select(query)
+        table = self._table()
         return rows if table is None else table.returned(query, rows)
 
     def _key(self, group: Sequence[Any]) -> Sequence[Any]:
@@ -212,7 +215,8 @@ class TableView:
         return tables[self._name]
 
     def _partitions(self) -> list[QueriedPartition]:
-        engine, table = self._engine(), self._table()
+        engine = self._engine()
+        table = self._table()
         return [] if engine is None or table is None else queried_partitions(engine, table)
 
 
@@ -248,7 +252,8 @@ class WholeTableView(TableView):
 
     def share(self, query: RowQuery) -> QueryResponse:
         """Run a query on this process's partitions only, and return that part of the result."""
-        view, peers = self._local, self._peers()
+        view = self._local
+        peers = self._peers()
         before = view.partitions()
         rows = [_plain(row) for row in view.select(query)] if query.first else []
         # Skip the list of windows for a lookup by key, which does not need it.
@@ -261,7 +266,8 @@ class WholeTableView(TableView):
         """Run a query in each process that owns a relevant partition, and return their responses."""
         if not 0 <= query.first <= MAX_ROWS:
             raise ValueError(f"first must be a number up to {MAX_ROWS}, not {query.first}")
-        (engine, table), peers = self._running(), self._peers()
+        engine, table = self._running()
+        peers = self._peers()
         query, count = self.resolved(table, query), engine.partitions[table.topic]
         # Compute the key's partition only if the key consists of strings and integers. Other types have several
         # encodings, which may hash to different partitions.
@@ -281,7 +287,8 @@ class WholeTableView(TableView):
         return sorted(shares, key=lambda share: share.partitions)
 
     def _running(self) -> tuple[StreamEngine, QueriedTable]:
-        engine, table = self._engine(), self._table()
+        engine = self._engine()
+        table = self._table()
         if engine is None or table is None:
             raise TableUnavailable("the program is not running in this process")
         return engine, table
@@ -289,7 +296,8 @@ class WholeTableView(TableView):
 
 def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[Row]:
     """Sort rows by the query's column, or else by key, and return as many as the query asks for."""
-    by, kind = query.by, table.columns.get(query.by)
+    by = query.by
+    kind = table.columns.get(query.by)
     if not by:
         key_in = partial(table.key_in, compare=table.with_comparison(query).compare)
         with suppress(TypeError):  # leave the rows unsorted if their keys, such as structs, have no order

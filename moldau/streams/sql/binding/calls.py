@@ -59,13 +59,15 @@ def call_of(node: exp.Expr, frame: exp.WindowSpec | None = None) -> Call:
         raise unsupported(None, node)
     arguments = [_without_modifiers(arg, options) for arg in function.expressions]
     if arguments and isinstance(arguments[0], exp.Distinct):
-        arguments, options["is_distinct"] = arguments[0].expressions, True
+        arguments = arguments[0].expressions
+        options["is_distinct"] = True
     arguments = [bare(arg) for arg in arguments if arg is not None and not isinstance(arg, exp.Star)]
     if options.pop("is_ordered_set", False):
         (order,) = options.pop("order")
         if name not in _ORDERED_SETS or order.is_descending:
             raise unsupported("this WITHIN GROUP", node, "use quantile_cont or quantile_disc")
-        name, arguments = _ORDERED_SETS[name], [order.value, *arguments]
+        name = _ORDERED_SETS[name]
+        arguments = [order.value, *arguments]
     return Call("count" if name == "count_star" else name, arguments, node, frame=frame, **options)
 
 

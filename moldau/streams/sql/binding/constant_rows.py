@@ -17,7 +17,8 @@ from moldau.streams.sql.values.catalog import reason_of
 
 def bind_values(binder: QueryBinder, values: exp.Values) -> Rows:
     """Return the rows of VALUES, with DuckDB's column names and types. The first column without repeats is the key."""
-    translation, names = binder.translation, Names(binder, Scope([]))
+    translation = binder.translation
+    names = Names(binder, Scope([]))
     if column := values.find(exp.Column):
         raise SqlError("VALUES can contain only constants: to make rows from columns, use unnest([a, b])", column)
     rows = [names.resolved(row) for row in values.expressions]

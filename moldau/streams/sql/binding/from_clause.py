@@ -96,11 +96,13 @@ def _aliased(columns: list[Column], table: exp.Expr) -> list[Column]:
 def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
     """Resolve a call of `tumble`, `hop` or `session`. The call adds window bounds to a table's columns."""
     node, columns = _table(binder, call.source)
-    names, translation = Names(binder, Scope(columns)), binder.translation
+    names = Names(binder, Scope(columns))
+    translation = binder.translation
     time = None if call.time is None or names.is_clock_column(call.time) else bare(names.resolved(call.time))
     kind = TIMESTAMP_TZ if time is None else translation.type_of(time)
     bounds = [Column(name, translation.new_field(name, kind), columns[0].table) for name in (WINDOW_START, WINDOW_END)]
-    size, slide = names.resolved(call.size), call.slide and names.resolved(call.slide)
+    size = names.resolved(call.size)
+    slide = call.slide and names.resolved(call.slide)
     windows = TimeWindows(node, call.kind, time, size, slide, bounds[0].field, bounds[1].field, at)
     return Rows(
         windows, [*(column for column in columns if column.name.lower() not in (WINDOW_START, WINDOW_END)), *bounds]
@@ -183,7 +185,8 @@ def _using(join: exp.Join, left: Scope, right: Scope) -> list[tuple[Column, Colu
             raise SqlError("the tables have no column in common: write the condition with ON", join)
     pairs = []
     for name in names:
-        ours, theirs = left.find("", name, join), right.find("", name, join)
+        ours = left.find("", name, join)
+        theirs = right.find("", name, join)
         if ours is None or theirs is None:
             raise unknown("column", name, (column.name for column in (right if ours else left).columns), join)
         pairs.append((ours, theirs))

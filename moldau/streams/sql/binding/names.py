@@ -102,7 +102,8 @@ class Names:
             target = dotted([operand(alias), *parts[1:]])
         scope = self._scope.outer
         while target is None and scope is not None:
-            target, scope = _find(scope, parts), scope.outer
+            target = _find(scope, parts)
+            scope = scope.outer
         if target is None and not node.table and (row := self._scope.of_table(node.name)):
             target = _struct_of(row, node)
         if target is None:
@@ -119,16 +120,21 @@ class Names:
         This covers EXISTS, IN, ANY, ALL and scalar subqueries. ALL is rewritten as NOT ANY with the opposite
         comparison.
         """
-        other, is_negated = node.args.get("expression"), False
+        other = node.args.get("expression")
+        is_negated = False
         if isinstance(node, exp.Exists):
-            kind, query = EXISTS, node.this
+            kind = EXISTS
+            query = node.this
         elif isinstance(node, exp.In) and node.args.get("query"):
-            kind, query = "=", node.args["query"]
+            kind = "="
+            query = node.args["query"]
         elif type(node) in _COMPARISONS and isinstance(other, exp.Any | exp.All) and isinstance(other.this, exp.Query):
             is_negated = isinstance(other, exp.All)
-            kind, query = _COMPARISONS[type(node)][is_negated], other.this
+            kind = _COMPARISONS[type(node)][is_negated]
+            query = other.this
         elif isinstance(node, exp.Subquery) and not isinstance(node.parent, exp.Any | exp.All):
-            kind, query = VALUE, node
+            kind = VALUE
+            query = node
         elif isinstance(node, exp.Query):
             raise unsupported("this kind of subquery", node, "use IN, EXISTS, or an aggregate such as list()")
         else:
@@ -156,7 +162,8 @@ def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
     # Prefer this column, because later steps would not recognize the struct member as the event time.
     path = ".".join([column.name, *(member.name for member in members)])
     if members and (nested := scope.find(column.table, path, first)) and nested.is_hidden:
-        column, members = nested, []
+        column = nested
+        members = []
     value = placed(field(column.field), first)
     value.meta["name"] = column.name
     return dotted([exp.Paren(this=value), *members]) if members else value

@@ -85,7 +85,8 @@ def as_fields(node: Node, values: Sequence[tuple[str, exp.Expr]], translation: T
 
     `values` holds pairs of a suggested name and an expression. A plain column keeps its existing field.
     """
-    names, added = [], {}
+    names = []
+    added = {}
     for like, value in values:
         if isinstance(bare(value), exp.Column):
             names.append(bare(value).name)
@@ -105,7 +106,8 @@ def _limited(node: Over, condition: exp.Expr) -> Node:
     kind: type | None = type(condition)
     if not isinstance(condition, exp.Binary | exp.Between) or condition.args.get("symmetric"):
         return Filter(node, condition)
-    rank, bound = bare(condition.this), bare(condition.args.get("high") or condition.expression)
+    rank = bare(condition.this)
+    bound = bare(condition.args.get("high") or condition.expression)
     if rank.is_int:
         rank, bound, kind = bound, rank, _MIRRORED.get(type(condition))
     call = node.calls.get(rank.name) if isinstance(rank, exp.Column) else None

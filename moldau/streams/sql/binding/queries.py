@@ -111,11 +111,13 @@ class Binder:
     def _set_operation(self, query: exp.SetOperation) -> BoundQuery:
         """Translate UNION, INTERSECT or EXCEPT. INTERSECT becomes a semi join, and EXCEPT an anti join."""
         reject_other_clauses(query, ("this", "expression", "distinct", "with_", "by_name"))
-        is_union, is_distinct = isinstance(query, exp.Union), query.args.get("distinct")
+        is_union = isinstance(query, exp.Union)
+        is_distinct = query.args.get("distinct")
         if not (is_union or is_distinct):
             raise unsupported(f"{query.key.upper()} ALL", query.expression, "leave out ALL, or compare counts")
         sides = list(map(self.query, _operands(query)))
-        columns, values = {}, {}
+        columns = {}
+        values = {}
         for name, exprs in _aligned(sides, query).items():
             kind = self._common_type(name, exprs, query)
             columns[name] = self.translation.new_field(name, kind)

@@ -39,7 +39,8 @@ class SelectBinder:
     def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
         """Begin to translate a SELECT: resolve its FROM clause, named windows, selected items and ordering."""
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
-        self._select, self._translation = select, binder.translation
+        self._select = select
+        self._translation = binder.translation
         node, columns = bind_from(binder, select)
         scope = Scope(columns, outer)
         self._own_fields = set(node.fields)
@@ -144,7 +145,8 @@ class SelectBinder:
 
     def _group(self) -> None:
         """Apply GROUP BY, the aggregate functions and HAVING, if the query has any of them."""
-        clause, having = self._select.args.get("group"), self._select.args.get("having")
+        clause = self._select.args.get("group")
+        having = self._select.args.get("having")
         nodes = (node for value in self._values() for node in value.walk())
         if not (clause or having or any(is_aggregate(node) for node in nodes)):
             return
@@ -205,7 +207,8 @@ class SelectBinder:
                 return node
             if not items:
                 self._rows.node = step = unnested(self._rows.node, node.expressions, like, node, self._translation)
-                items[identity(node)], self._is_single = step.item, False
+                items[identity(node)] = step.item
+                self._is_single = False
             if identity(node) not in items:
                 raise unsupported("a second unnest in one SELECT", node, "use list_zip, or unnest in FROM")
             return field(items[identity(node)])
@@ -230,7 +233,8 @@ class SelectBinder:
 
         Raise SqlError for an order that has no effect, and for a limit whose rows would be arbitrary.
         """
-        limit, offset = self._select.args.get("limit"), self._select.args.get("offset")
+        limit = self._select.args.get("limit")
+        offset = self._select.args.get("offset")
         if not limit:
             if offset or (self._order and not self._distinct_on):
                 advice = "the rows of a view have no order, so add LIMIT, or sort them when you read the view"
@@ -258,7 +262,8 @@ class SelectBinder:
         `most` is the number of rows to keep (LIMIT), and `skipped` is the number to skip before them (OFFSET).
         """
         number = self._translation.new_field("row_number", BIGINT)
-        partition, calls = [*self._keys(), *map(bare, partition)], {number: Call("row_number", [], at)}
+        partition = [*self._keys(), *map(bare, partition)]
+        calls = {number: Call("row_number", [], at)}
         order = [term._replace(value=bare(term.value)) for term in self._order]
         self._rows.node = Over(self._rows.node, partition, order, calls, at, (number, skipped + most))
         if skipped:

@@ -19,7 +19,8 @@ from moldau.streams.sql.nodes import Aggregation, Join, JoinKind, Lookup, Node, 
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
 
-EXISTS, VALUE = "exists", "value"
+EXISTS = "exists"
+VALUE = "value"
 
 _HAS_MATCH = {"<": "x < high", "<=": "x <= high", ">": "x > low", ">=": "x >= low", "<>": "x <> low OR x <> high"}
 
@@ -41,7 +42,8 @@ def correlation_keys(
 
     The subquery can then be grouped by these fields. Return the node with the fields added, and the new conditions.
     """
-    local, equalities = set(node.fields), []
+    local = set(node.fields)
+    equalities = []
     for condition in correlations:
         sides = [condition.this, condition.expression] if isinstance(condition, exp.EQ | exp.NullSafeEQ) else []
         sides.sort(key=lambda side: (not fields_in(side) <= local, not fields_in(side)))
@@ -80,9 +82,11 @@ class Subqueries:
     def filter(self, conditions: Sequence[exp.Expr]) -> None:
         """Filter the rows by each condition. EXISTS, NOT EXISTS and IN become semi or anti joins."""
         for condition in sorted(conditions, key=lambda part: part.find(SubqueryUse) is not None):
-            use, is_negated = condition, False
+            use = condition
+            is_negated = False
             while isinstance(use, exp.Not):
-                use, is_negated = bare(use.this), not is_negated
+                use = bare(use.this)
+                is_negated = not is_negated
             if isinstance(use, SubqueryUse) and use.args["kind"] in ((EXISTS,) if is_negated else (EXISTS, "=")):
                 query = self._queries[use.this - 1]
                 equalities = self._equalities(query, list(map(self.joined, use.expressions)))
@@ -97,7 +101,8 @@ class Subqueries:
 
     def _value(self, use: SubqueryUse) -> exp.Expr:
         """Join one subquery, and return an expression for its result. IN and ANY follow SQL's rules for NULL."""
-        query, kind = self._queries[use.this - 1], use.args["kind"]
+        query = self._queries[use.this - 1]
+        kind = use.args["kind"]
         if kind == EXISTS:
             return self._exists(query, use)
         column = field(next(iter(query.columns.values())))

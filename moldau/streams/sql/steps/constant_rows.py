@@ -50,7 +50,8 @@ def build_join_with_values(node: Join, needed: set[str], translation: Translatio
         node = replace(node, left=node.right, right=node.left, kind="left" if node.kind == "right" else "inner")
     if node.is_asof or node.kind == "outer" or (table := constant_table(node.right)) is None:
         return None
-    number, partners = table.rows.number, _partner_numbers(table, node)
+    number = table.rows.number
+    partners = _partner_numbers(table, node)
     if node.kind in LEFT_ONLY:
         template = "len(p) > 0" if node.kind == "semi" else "len(p) = 0"
         return translation.build(Filter(node.left, filled(template, p=partners)), needed)
@@ -58,7 +59,8 @@ def build_join_with_values(node: Join, needed: set[str], translation: Translatio
     compared = [equality.right for equality in split_conditions(node, translation)[0]]
     rows: Node
     if all(field(name) in compared for name in table.rows.key):  # a row has at most one partner
-        rows, key = Computation(as_node(left), {number: filled("p[1]", p=partners)}), left.key
+        rows = Computation(as_node(left), {number: filled("p[1]", p=partners)})
+        key = left.key
     else:
         rows = Unnest(as_node(left), filled("if(len(p) > 0, p, [NULL])", p=partners), number)
         key = None if left.key is None else (*left.key, *table.rows.key)

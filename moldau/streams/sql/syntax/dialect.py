@@ -208,7 +208,8 @@ DIALECT = VerbatimDuckDB()
 
 def needs_parentheses(node: exp.Expr) -> bool:
     """Return whether DuckDB and sqlglot disagree on the precedence of this operator and its parent."""
-    parent, extractions = node.parent, (exp.JSONExtract, exp.JSONExtractScalar)
+    parent = node.parent
+    extractions = (exp.JSONExtract, exp.JSONExtractScalar)
     if node.arg_key == "this" and isinstance(node, exp.JSONExtract):
         return isinstance(parent, exp.Binary | exp.Predicate) and not isinstance(parent, extractions)
     if node.arg_key == "this" and isinstance(node, exp.BitwiseNot):

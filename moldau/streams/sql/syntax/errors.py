@@ -61,6 +61,7 @@ def located(error: SqlError, text: str, file: str = "", default_index: int = 0) 
         skipped = max(0, column - _EXCERPT_WIDTH * 3 // 4)
         excerpt = text.split("\n")[line - 1][skipped : skipped + _EXCERPT_WIDTH].replace("\t", " ").rstrip()
         place = f"{file}, line {line}, column {column}".removeprefix(", ")
-        error.line, error.column = line, column
+        error.line = line
+        error.column = column
         error.args = (f"{place}: {error.reason}\n  {excerpt}\n  {'^':>{column - skipped}}",)
     return error

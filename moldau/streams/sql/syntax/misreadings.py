@@ -15,7 +15,8 @@ from moldau.streams.sql.syntax.errors import SqlError
 
 def check_columns_kept(text: str, query: exp.Expr, connection: DuckDBPyConnection) -> None:
     """Raise SqlError if parsing lost a column reference. `query` is the tree that was parsed from `text`."""
-    written, kept = _column_uses(text, connection), _column_uses(sql_of(query), connection)
+    written = _column_uses(text, connection)
+    kept = _column_uses(sql_of(query), connection)
     if written is not None and kept is not None and (lost := written - kept):
         raise SqlError(
             f"an expression with {min(lost)} cannot be translated as it is written: quote the name, or add parentheses",

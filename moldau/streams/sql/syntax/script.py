@@ -61,7 +61,8 @@ class _DeclarationParser(VerbatimParser):
 
     def _declaration(self) -> Statement:
         """Parse a CREATE or SET TimeZone statement. Return any other statement unparsed."""
-        whole, created = self._remainder(), None
+        whole = self._remainder()
+        created = None
         if self._match(TokenType.CREATE):
             created = self._creation(whole)
         elif self._match_text_seq("SET", "TIMEZONE") or self._match_text_seq("SET", "TIME", "ZONE"):
@@ -124,13 +125,15 @@ class _DeclarationParser(VerbatimParser):
             return
         if self._match_text_seq("WATERMARK", "FOR", advance=False):
             raise SqlError(_WATERMARK_ADVICE, self._curr.start)
-        name, start = self._name("a column"), self._prev.start
+        name = self._name("a column")
+        start = self._prev.start
         if name.lower() in (column.name.lower() for column in columns):
             raise SqlError(f"the column {name} is declared twice", start)
         first = self._curr
         if not self._match_texts(("AS", "GENERATED"), advance=False) and self._parse_types(schema=True) is None:
             self.raise_error(f"expected the type of {name}")
-        kind, is_required = self.sql[first.start : self._prev.end + 1], False
+        kind = self.sql[first.start : self._prev.end + 1]
+        is_required = False
         if self._match_text_seq("GENERATED", "ALWAYS", "AS") or self._match(TokenType.ALIAS):
             value = self._parse_disjunction() or self.raise_error("expected an expression")
             self._match_texts(("VIRTUAL", "STORED"))
@@ -163,7 +166,8 @@ class _DeclarationParser(VerbatimParser):
         """Parse one `name = value` of a WITH clause, and add it to `options` as text."""
         if self._match(TokenType.R_PAREN, advance=False):
             return
-        name, start = self._name("an option").lower(), self._prev.start
+        name = self._name("an option").lower()
+        start = self._prev.start
         if name in options:
             raise SqlError(f"the option {name} is given twice", start)
         self._expect("=")

@@ -26,7 +26,8 @@ def check_system_time(clause: exp.Version, clock_columns: Collection[str]) -> No
 
     `clock_columns` holds the lower-case names of the columns that are declared `AS proctime()`.
     """
-    time, join = clause.expression, clause.parent and clause.parent.parent
+    time = clause.expression
+    join = clause.parent and clause.parent.parent
     is_now = time.name.lower() in clock_columns if isinstance(time, exp.Column) else function_name(time) == "proctime"
     if not is_now:
         raise SqlError(

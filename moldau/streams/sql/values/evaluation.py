@@ -121,7 +121,8 @@ class DuckDbFunction:
         self._lock = threading.Lock()
         self._relations: dict[str, duckdb.DuckDBPyRelation] = {}
         columns = ", ".join(f"{restored(quoted(name), kind)} AS {quoted(name)}" for name, kind in parameters.items())
-        rows, sql = f"(SELECT {columns} FROM batch)", sql_of(short_circuited(value))
+        rows = f"(SELECT {columns} FROM batch)"
+        sql = sql_of(short_circuited(value))
         self._results_query = f"SELECT {carried('_result', result)} FROM (SELECT {sql} AS _result FROM {rows})"
         tried = carried(sql_of(_without_error_calls(short_circuited(value))), result)
         self._failures_query = f"SELECT TRY(({tried}) IS NULL) IS NULL FROM {rows}"

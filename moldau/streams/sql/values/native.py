@@ -130,7 +130,8 @@ class _Translator:
         """Translate `value` and convert it to the type `kind`. Raise `_NotNative` for an unsupported cast."""
         if not fields_in(value):
             return self._scalars.literal(value, kind)
-        source, result = self._type(value), self.translated(value)
+        source = self._type(value)
+        result = self.translated(value)
         if source.id in _UP_TO_BIGINT and kind.id == "double":
             return result.cast(float)
         if source.id in SIGNED_INTEGERS and kind.id in SIGNED_INTEGERS:
@@ -153,7 +154,8 @@ class _Translator:
             case exp.Not():
                 return ~self._as(value.this, kind)
             case exp.And() | exp.Or():
-                left, right = self._as(value.this, kind), self._as(value.expression, kind)
+                left = self._as(value.this, kind)
+                right = self._as(value.expression, kind)
                 is_or = isinstance(value, exp.Or)
                 both = left | right if is_or else left & right
                 return self._branch(left if is_or else ~left, is_or, both) if may_fail(value.expression) else both
@@ -180,7 +182,8 @@ class _Translator:
     def _compared(self, operands: Sequence[exp.Expr]) -> list[Expr]:
         """Translate operands to types in which they compare as in SQL."""
         kinds = [self._type(operand) for operand in operands if not _is_untyped(operand)]
-        ids, names = {kind.id for kind in kinds}, set(map(str, kinds))
+        ids = {kind.id for kind in kinds}
+        names = set(map(str, kinds))
         _require(ids <= set(_SIMPLE) and "JSON" not in names)
         if len(names) == 1:
             return [self._as(operand, kinds[0]) for operand in operands]
@@ -192,7 +195,9 @@ class _Translator:
 
     def _arithmetic(self, value: exp.Expr, kind: DuckDBPyType) -> Expr:
         """Translate `+`, `-` or `*` with the result type `kind`, if the DSL computes it exactly like DuckDB."""
-        apply, left, right = _ARITHMETIC[type(value)], value.this, value.expression
+        apply = _ARITHMETIC[type(value)]
+        left = value.this
+        right = value.expression
         if kind.id in _TIMESTAMPS:
             _require(not fields_in(right) and self._type(right).id == "interval")
             # Outside UTC, days vary in length, so a fixed shift would be wrong.

@@ -133,7 +133,8 @@ class Scalars:
     def _call(self, value: exp.Expr, types: Types) -> ColumnFunctionExpr:
         """Return a DSL expression that lets DuckDB evaluate `value` for each batch."""
         kind = self.type_of(value, types)
-        carrier, text = _field_type(kind, value), _readable(value)
+        carrier = _field_type(kind, value)
+        text = _readable(value)
         parameters = {name: types[name] for name in sorted(fields_in(value))}
         called = sorted({call.name.lower() for call in value.find_all(exp.Anonymous)} & self._functions.keys())
         signature = list(map(str, [*parameters.values(), kind]))

@@ -104,7 +104,8 @@ def sql_type(kind: FieldType, annotation: Any = None) -> DuckDBPyType:
 
 def _classes(annotation: Any) -> frozenset[Any]:
     """Return the alternatives of a union, except None."""
-    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    origin = typing.get_origin(annotation)
+    arguments = typing.get_args(annotation)
     if origin is typing.Annotated:
         return _classes(arguments[0])
     if origin in (typing.Union, UnionType):

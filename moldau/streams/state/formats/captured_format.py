@@ -26,7 +26,8 @@ import polars as pl
 from moldau.streams.columnar.binary import column_of, first_bytes, fixed_size, source_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans
 
-ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
+ROW_PREFIX = b"r"
+REMOVALS_KEY = b"s"
 _HEAD = struct.Struct("<?IIqiqqqQ")  # The first byte is 0 or 1, unlike in a MessagePack array.
 _FIELDS = "is_initial", "writer", "table", "snapshot", "partition", "offset", "timestamp", "order", "suborder"
 HEAD = np.dtype([(name, f"<{code}") for name, code in zip(_FIELDS, _HEAD.format[1:], strict=True)])

@@ -16,7 +16,9 @@ from moldau.streams.state.keyed_store import key_time, time_key
 
 UNTIMED = -(1 << 62)  # the time given to rows in the older format, which has no times
 
-_ROW, _OFFSET, _READ = b"\0moldau.row:", b"\0moldau.offset:", b"\0moldau.read:"
+_ROW = b"\0moldau.row:"
+_OFFSET = b"\0moldau.offset:"
+_READ = b"\0moldau.read:"
 _TIME_END = len(_ROW) + 8
 
 

@@ -322,7 +322,8 @@ def test_once_hands_out_a_last_line_without_a_newline() -> None:
 )
 def test_runs_with_once_go_on_behind_a_last_line_without_a_newline(runs: list[list[bytes]], line_end: bytes) -> None:
     """Each run finds some lines more, the last without its end, which comes before the next ones."""
-    files, topic = MemoryFiles(), Topic()
+    files = MemoryFiles()
+    topic = Topic()
     inode = files.create(LOG)
     files.append(inode, b"\xef\xbb\xbffirst")
     for lines in ([], *runs):
@@ -338,7 +339,8 @@ def test_runs_with_once_go_on_behind_a_last_line_without_a_newline(runs: list[li
 
 
 def test_a_last_line_that_goes_on_later_gives_its_rest() -> None:
-    files, topic = MemoryFiles(), Topic()
+    files = MemoryFiles()
+    topic = Topic()
     inode = files.create(LOG)
     for written, found in ((b"one\ntw", [b"one", b"tw"]), (b"o\nthree\n", [b"o", b"three"]), (b"", [])):
         files.append(inode, written)
@@ -370,7 +372,8 @@ def test_positions_say_which_bytes_a_line_takes_up() -> None:
 
 
 def test_a_line_that_is_too_long_comes_in_pieces_and_goes_on_after_a_restart() -> None:
-    files, topic = MemoryFiles(), Topic()
+    files = MemoryFiles()
+    topic = Topic()
     inode = files.create(LOG)
     files.append(inode, b"x" * (MAX_LINE_BYTES + 7))
     first = follower_of(files, [LOG], [], {})
@@ -434,7 +437,8 @@ def test_a_folder_gives_a_files_history_under_its_own_name() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("folder", prove_after_first([True, False]))
 def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> None:
-    files, topic = MemoryFiles(), Topic()
+    files = MemoryFiles()
+    topic = Topic()
     old = files.create(LOG)
     files.append(old, b"0\n")
     named, folders = ([], ["/log"]) if folder else ([LOG], [])
@@ -542,7 +546,8 @@ def many_files(files: MemoryFiles, count: int) -> list[str]:
 @pytest.mark.slow
 def test_a_restart_finds_each_of_many_files_without_asking_for_all_others() -> None:
     def restarted(count: int) -> int:
-        files, topic = MemoryFiles(), Topic()
+        files = MemoryFiles()
+        topic = Topic()
         many_files(files, count)
         topic.send(follower_of(files, [], ["/log"], {}).read(1), 1)
         topic.arrive()
@@ -605,7 +610,8 @@ def test_a_file_that_is_cut_while_it_has_more_is_read_from_its_first_byte() -> N
 
 
 def test_files_with_names_of_their_own_are_forgotten_a_week_after_they_are_gone() -> None:
-    files, hour_ms = MemoryFiles(), 3_600_000
+    files = MemoryFiles()
+    hour_ms = 3_600_000
     follower = follower_of(files, [], ["/log"], {})
     files.append(files.create(LOG), b"stays\n")
     for number in range(20):

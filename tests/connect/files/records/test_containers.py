@@ -18,7 +18,8 @@ from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
 from tests.support.scale import seed_range
 
-TIME, TIME_MS = "2026-12-26T10:15:00.123456789Z", 1798280100123
+TIME = "2026-12-26T10:15:00.123456789Z"
+TIME_MS = 1798280100123
 ID = "ab" * 32
 
 
@@ -233,7 +234,8 @@ def test_links_lead_through_rotations(node: Node, tmp_path: Path) -> None:
 def test_a_deleted_pod_is_read_to_its_end_and_leaves_no_offsets(
     node: Node, clock: list[int], caplog: pytest.LogCaptureFixture
 ) -> None:
-    source, stored = node.source(), Positions()
+    source = node.source()
+    stored = Positions()
     source.start(stored)
     node.write(cri("first"))
     assert drain(source, stored) == ["first"]

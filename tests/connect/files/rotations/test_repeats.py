@@ -49,7 +49,8 @@ class Job:
 
     def __init__(self, folder: Path, setup: Setup, *, is_fixed_width: bool) -> None:
         self._is_fixed_width = is_fixed_width
-        self.log, self.setup = folder / "logs/job.log", setup
+        self.log = folder / "logs/job.log"
+        self.setup = setup
         self.lines: list[str] = []
         self.follower: FileFollower | None = None
         self._archive = self.log.parent / setup.olddir
@@ -69,7 +70,8 @@ class Job:
         return lines
 
     def rotate(self, now_s: int) -> None:
-        rotated, self._written_s = self._archive / "job.log.1", int(self.log.stat().st_mtime)
+        rotated = self._archive / "job.log.1"
+        self._written_s = int(self.log.stat().st_mtime)
         if rotated.exists() and self.setup.compression == "delaycompress":
             self._compress(rotated, int(rotated.stat().st_mtime))
         for age, suffix in itertools.product(range(9, 0, -1), ["", ".gz"]):
@@ -128,8 +130,10 @@ class Job:
 
 def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list[str]]:
     """Return the lines that were read and those that should be."""
-    job, written = Job(folder, setup, is_fixed_width=rng.random() < 0.5), list[str]()
-    first_day, stop_rate = rng.choice([1, 3]), rng.choice([0, 0.6, 0.6])
+    job = Job(folder, setup, is_fixed_width=rng.random() < 0.5)
+    written = list[str]()
+    first_day = rng.choice([1, 3])
+    stop_rate = rng.choice([0, 0.6, 0.6])
     matches_rotations = setup.pattern == "**/*" or (setup.pattern, setup.olddir) == ("logs/job.log*", ".")
     imported_days = {"none": 2, "delaycompress": 1}.get(setup.compression, 0) if matches_rotations else 0
     for day in range(1, 9):

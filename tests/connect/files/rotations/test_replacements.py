@@ -119,7 +119,8 @@ def test_a_truncation_without_further_lines_is_reported_after_the_wait(followed:
 def test_the_source_counts_and_names_a_file_that_it_reads_again(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    topics, log = MemoryTopics(), tmp_path / "app.log"
+    topics = MemoryTopics()
+    log = tmp_path / "app.log"
     for count in (100, 50):
         log.write_text(text(count))
         source = FileSource("c", {"file": str(log), "topic": "t", "files.copy.wait.ms": "0"})
@@ -138,7 +139,8 @@ def test_the_last_line_of_a_deleted_file_does_not_wait_a_minute(followed: Follow
 def test_a_stop_reports_the_waiting_last_line_of_a_replaced_file(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    log, source = tmp_path / "app.log", FileSource("c", {"file": f"{tmp_path}/app.log", "topic": "t"})
+    log = tmp_path / "app.log"
+    source = FileSource("c", {"file": f"{tmp_path}/app.log", "topic": "t"})
     log.write_text("whole\nlast")
     source.start(Positions())
     assert source.poll(0) is not None

@@ -40,7 +40,9 @@ class RotatedLog:
         self.now_ms = 1_000_000
         self.written: list[str] = []
         self.is_finished = False
-        self._path, self._rng, self._archived = path, rng, path.parent / olddir / path.name
+        self._path = path
+        self._rng = rng
+        self._archived = path.parent / olddir / path.name
         self._archived.parent.mkdir(exist_ok=True)
         self._steps = self._run(copies=rng.random() < 0.5, suffix=rng.choice(["", ".gz"]))
 
@@ -59,7 +61,9 @@ class RotatedLog:
         os.utime(path, ns=(self.now_ms * 10**6 + 1,) * 2)
 
     def _run(self, *, copies: bool, suffix: str) -> Iterator[object]:
-        log, rotated, compressed = self._path, Path(f"{self._archived}.1"), Path(f"{self._archived}.1.gz")
+        log = self._path
+        rotated = Path(f"{self._archived}.1")
+        compressed = Path(f"{self._archived}.1.gz")
         for rotations in range(5):
             for _ in range(self._rng.randint(1, 5)):
                 yield self.write()
@@ -83,14 +87,17 @@ class RotatedLog:
 @pytest.mark.essential
 @pytest.mark.parametrize("seed", sorted({*seed_range("rotation_seeds", test=12, prove=5000), 192}))
 def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_path: Path, seed: int) -> None:
-    rng, folder = random.Random(seed), tmp_path / "logs"
+    rng = random.Random(seed)
+    folder = tmp_path / "logs"
     folder.mkdir()
     olddir = rng.choice([".", "old"])
-    log, rate = RotatedLog(folder / "app.log", rng, olddir), 0.0
+    log = RotatedLog(folder / "app.log", rng, olddir)
+    rate = 0.0
     files = interrupted_files(lambda *_: log.advance(rng.choice([1, 1, 2, 5, 10]) if rng.random() < rate else 0))
     follower = follower_of(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*', '**/*'])}"])
     log.write()
-    lines, rate = drain(follower, {}, log.now_ms), rng.choice([0.02, 0.1, 0.3])
+    lines = drain(follower, {}, log.now_ms)
+    rate = rng.choice([0.02, 0.1, 0.3])
     while not log.is_finished:
         log.advance(rng.choice([1, 2, 3, 10, 20]))
         lines += drain(follower, {}, log.now_ms)
@@ -101,7 +108,9 @@ def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_pat
 
 
 def test_a_truncation_just_before_a_read_loses_no_line(tmp_path: Path) -> None:
-    log, copy, later = tmp_path / "app.log", tmp_path / "app.log.1", [f"later line {n}" for n in range(9)]
+    log = tmp_path / "app.log"
+    copy = tmp_path / "app.log.1"
+    later = [f"later line {n}" for n in range(9)]
 
     def rotate(name: str, arguments: tuple[Any, ...]) -> None:
         if name == "pread" and arguments[2] == len(FIRST) + 1 and not copy.exists():
@@ -118,7 +127,8 @@ def test_a_truncation_just_before_a_read_loses_no_line(tmp_path: Path) -> None:
 
 
 def test_a_copy_that_is_renamed_during_the_search_is_not_reported_as_lost(tmp_path: Path) -> None:
-    log, copy = tmp_path / "app.log", tmp_path / "app.log.1"
+    log = tmp_path / "app.log"
+    copy = tmp_path / "app.log.1"
 
     def shift(name: str, arguments: tuple[Any, ...]) -> None:
         if (name, arguments) == ("open", (str(copy),)) and copy.exists():

@@ -43,8 +43,11 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
     rng = random.Random(seed)
     for name in ("logs/archive", "old", "links"):
         (tmp_path / name).mkdir(parents=True)
-    log, scheme = tmp_path / "logs/app.log", rng.choice(SCHEMES)
-    copies, compresses, most_files = rng.random() < 0.5, rng.random() < 0.4, rng.choice([1, 500])
+    log = tmp_path / "logs/app.log"
+    scheme = rng.choice(SCHEMES)
+    copies = rng.random() < 0.5
+    compresses = rng.random() < 0.4
+    most_files = rng.choice([1, 500])
     (tmp_path / "links/web.log").symlink_to(log)
     pattern = f"{tmp_path}/" + rng.choice(["logs/app.log", "links/*.log", "logs/*.log", "logs/*", "**/*"])
     written: list[str] = []
@@ -135,7 +138,8 @@ def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
 def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"  # a search also covers the folders beside it
     folder.mkdir()
-    pattern, rotates = rng.choice(["app.log", "*.log", "*", None]), rng.random() < 0.5
+    pattern = rng.choice(["app.log", "*.log", "*", None])
+    rotates = rng.random() < 0.5
     remote = [b""]  # app.log, app.log.1, ...
     modified_ms = [0]  # rsync keeps these times
     written: list[str] = []
@@ -180,7 +184,8 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
             remote.insert(0, b"")
             modified_ms.insert(0, 0)
             write(rng.randint(1, 2))
-        whole, remote[0] = remote[0], remote[0][: rng.choice([None, -5])]
+        whole = remote[0]
+        remote[0] = remote[0][: rng.choice([None, -5])]
         sync(look=0.3)
         remote[0] = whole
         if rng.random() < 0.2:
@@ -196,7 +201,8 @@ def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int
 
 
 def test_a_rotated_copy_that_arrives_after_the_new_file_gives_its_last_lines(tmp_path: Path) -> None:
-    log, first = tmp_path / "logs/app.log", "the first line of the program that is followed\n"
+    log = tmp_path / "logs/app.log"
+    first = "the first line of the program that is followed\n"
     log.parent.mkdir()
     log.write_text(first)
     follower = follower_of(OsLogFiles(), [str(log)], [], {})
@@ -248,14 +254,17 @@ class TruncatingFiles(OsLogFiles):
 
 @pytest.mark.parametrize("reads", range(1, 22))
 def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) -> None:
-    files, log, first = TruncatingFiles(), tmp_path / "app.log", "the first line of the program that is followed"
+    files = TruncatingFiles()
+    log = tmp_path / "app.log"
+    first = "the first line of the program that is followed"
     log.write_text(f"{first}\n")
     follower = follower_of(files, [], [str(tmp_path)], {})
     lines = drain(follower, {}, 1000)
     with log.open("a") as file:
         file.write("second\n")
     shutil.copy(log, tmp_path / "app.log.1")
-    files.log, files.reads_left = log, reads
+    files.log = log
+    files.reads_left = reads
     lines += drain(follower, {}, 2000)
     files.reads_left = -1
     log.write_text("third\n")
@@ -266,7 +275,8 @@ def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) 
 
 @pytest.mark.parametrize("pattern", ["app.log", "*"])
 def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, pattern: str) -> None:
-    log, first = tmp_path / "app.log", "the first line of the program that is followed"
+    log = tmp_path / "app.log"
+    first = "the first line of the program that is followed"
     log.write_text(f"{first}\n")
     follower = follower_of(OsLogFiles(), [], [], {}, patterns=[f"{tmp_path}/{pattern}"])
     lines = drain(follower, {}, 1000)
@@ -284,7 +294,8 @@ def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, patte
 
 
 def test_unread_rotations_in_the_folder_of_a_later_month_are_read(tmp_path: Path) -> None:
-    folder, positions = tmp_path / "logs", dict[str, FilePosition]()
+    folder = tmp_path / "logs"
+    positions = dict[str, FilePosition]()
     first = "the first line of the program that is followed"
     folder.mkdir()
     (folder / "app.log").write_text(f"{first}\n")

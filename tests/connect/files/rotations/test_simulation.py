@@ -18,7 +18,8 @@ from tests.connect.matrices import prove_off_diagonal
 from tests.support.scale import amount
 from tests.support.simulation.logrotate import ClockedFiles, Logrotate
 
-SEEDS, PIECE = amount("logrotate_seeds", test=10, prove=1200), 200
+SEEDS = amount("logrotate_seeds", test=10, prove=1200)
+PIECE = 200
 BANNER = [f"app: line {number} of the banner with which every log of this job begins" for number in range(20)]
 PAUSES_MS = [20, 200, 1500, 1500, 30_000, 3_600_000]
 ROUTINE_WARNINGS = ("read: compressed", "no file matches it", "not a regular file")
@@ -45,7 +46,9 @@ class World:
     """A rotated log, a log that only grows, and a source."""
 
     def __init__(self, folder: Path, setup: Setup, rng: random.Random) -> None:
-        self.files, self.setup, self.rng = ClockedFiles(), setup, rng
+        self.files = ClockedFiles()
+        self.setup = setup
+        self.rng = rng
         self.log = folder / "logs/app.log"
         self.log.parent.mkdir(parents=True)
         self.written: list[str] = []
@@ -64,7 +67,8 @@ class World:
         self.history.append(f"+{pause_ms}")
 
     def write(self) -> None:
-        content, is_empty = self.setup.content, not self._has_lines()
+        content = self.setup.content
+        is_empty = not self._has_lines()
         lines = [f"app: line {len(self.written)} that no other log has"]
         if content == "banner" and is_empty:
             lines = BANNER + lines
@@ -151,7 +155,8 @@ class World:
             self.write()
         self.pause(20)
         self.poll()
-        poll_rate, stop_weight = rng.choice([0, 0.3, 1]), rng.choice([0, 1, 2])
+        poll_rate = rng.choice([0, 0.3, 1])
+        stop_weight = rng.choice([0, 1, 2])
         for _ in range(rng.randint(5, 30)):
             self.pause(rng.choice(PAUSES_MS))
             steps = [self.write, lambda: self.rotate(poll_rate), self.write_other, self.poll, self.stop, self.kill]
@@ -167,7 +172,8 @@ class World:
 
     def run(self, steps: Callable[[], object]) -> list[str]:
         """Run the steps, and return the warnings that tell of a doubt."""
-        logger, handler = logging.getLogger("moldau.connect"), BufferingHandler(10_000)
+        logger = logging.getLogger("moldau.connect")
+        handler = BufferingHandler(10_000)
         handler.setLevel(logging.WARNING)
         logger.addHandler(handler)
         try:

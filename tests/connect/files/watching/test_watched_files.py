@@ -90,7 +90,8 @@ def test_folders_that_appear_and_are_replaced(tmp_path: Path, watch: Watch, kind
 
 def test_a_link_is_followed_through_its_targets_rotation(tmp_path: Path, watch: Watch) -> None:
     (tmp_path / "links").mkdir()
-    watching, target = watch(pattern=f"{tmp_path}/links/*.log"), tmp_path / "pods/0.log"
+    watching = watch(pattern=f"{tmp_path}/links/*.log")
+    target = tmp_path / "pods/0.log"
     append(target, "1")
     (tmp_path / "links/web.log").symlink_to(target)
     assert watching.lines() == ["1"]
@@ -117,7 +118,8 @@ def test_partial_scans_return_every_line_once_and_in_order(tmp_path: Path, watch
         append(log, written[name][-1])
         if rng.random() < 0.5 or len(written[name]) == 1:
             found += watching.lines()
-        rotated, action = Path(f"{log}.20261226-10{step:04}"), rng.random()
+        rotated = Path(f"{log}.20261226-10{step:04}")
+        action = rng.random()
         if action < 0.1:
             log.rename(rotated)
         elif action < 0.15:

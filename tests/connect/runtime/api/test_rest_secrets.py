@@ -113,7 +113,8 @@ def test_a_hidden_value_keeps_the_stored_one(served: Served) -> None:
 def test_apply_notices_a_changed_password(served: Served, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     worker, client, config = served
     client.ask("POST", "/connectors", {"name": "out", "config": config, "initial_state": "STOPPED"})
-    file, to = tmp_path / "cluster.toml", ["--connect", client.url, "-b", worker.connection.bootstrap]
+    file = tmp_path / "cluster.toml"
+    to = ["--connect", client.url, "-b", worker.connection.bootstrap]
     assert run(["export", "connectors", *to]) == Exit.OK
     exported = capsys.readouterr().out
     assert "S-" not in exported

@@ -15,7 +15,9 @@ from tests.support.apps.connect_rig import ConnectRig
 
 
 def test_an_offset_is_read_only_by_its_own_connector() -> None:
-    one, other, again = SourceOffsetStore("a"), SourceOffsetStore("b"), SourceOffsetStore("a")
+    one = SourceOffsetStore("a")
+    other = SourceOffsetStore("b")
+    again = SourceOffsetStore("a")
     record = one.record({"filename": "/x"}, {"position": 5})
     assert record == (b'["a",{"filename":"/x"}]', b'{"position":5}')
     for each in (other, again):

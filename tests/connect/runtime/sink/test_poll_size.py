@@ -5,7 +5,9 @@ from confluent_kafka import Message
 
 from moldau.connect.runtime.sink.poll_size import PollSize
 
-FAST, SLOW, NOT_ROWS = (5000, 0.02), (5000, 2.0), (0, 0.02)
+FAST = (5000, 0.02)
+SLOW = (5000, 2.0)
+NOT_ROWS = (0, 0.02)
 SMALL = (10, 0.02)
 SMALL_AND_SLOW = (10, 2.0)
 
@@ -53,7 +55,8 @@ def test_a_batch_stops_growing_where_its_records_become_large(configured, small,
 
 
 def test_batches_stay_small_for_a_while_after_a_bad_record():
-    size, sizes = PollSize(None), []
+    size = PollSize(None)
+    sizes = []
     for skipped in [0] * 3 + [1] * 101:
         size.note_batch(*FAST, skipped)
         sizes.append(size.records)

@@ -121,7 +121,8 @@ def test_a_commit_waits_for_a_coordinator_that_moves(code: int, tries: int) -> N
             if self.commits < 3:
                 raise KafkaException(KafkaError(code))
 
-    group, waits = Group(), []
+    group = Group()
+    waits = []
     try:
         commit(group, [], waits.append)
     except KafkaException:
@@ -193,7 +194,8 @@ def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
 def test_records_fetched_during_a_registry_outage_follow_the_held_ones() -> None:
     sink = SinkTask.__new__(SinkTask)  # its constructor connects to a broker
     sink._task, sink._outage, sink._topic_ids, sink._held = Mock(state=TaskState.RUNNING), Mock(), Mock(), []
-    sink._task.held.suspects, sink._alone = set(), None
+    sink._task.held.suspects = set()
+    sink._alone = None
     sink._put = Mock(side_effect=[RegistryUnavailable("down"), None])
     for messages, retry_in_s in (([0, 1], 0), ([2], 1), ([3], 0)):
         sink._outage.retries.left_s = retry_in_s

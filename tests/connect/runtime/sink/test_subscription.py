@@ -10,7 +10,8 @@ from moldau.connect.runtime.sink.subscription import PatternSubscription
 
 
 def test_only_a_change_of_the_matching_topics_is_reported_also_after_an_outage() -> None:
-    consumer, clock = Mock(), Mock(return_value=0)
+    consumer = Mock()
+    clock = Mock(return_value=0)
     outage = KafkaException(KafkaError(KafkaError._TRANSPORT))
     consumer.list_topics.side_effect = [Mock(topics=["a"]), Mock(topics=["a", "X"]), outage, Mock(topics=["b", "a"])]
     subscription = PatternSubscription("out", str.islower, 10, clock)

@@ -100,7 +100,9 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
     """Partitions that were fetched but never read before the pause must lose nothing either."""
     make_topic(rig.connection.bootstrap, "wide", 4)
     produce(rig, range(40), "wide", 4)
-    target.away_in, target.is_due, target.retry_after_s = {"put"}, True, 0.4
+    target.away_in = {"put"}
+    target.is_due = True
+    target.retry_after_s = 0.4
     with rig.worker() as worker:
         (task,) = worker.create(config(topics="wide", **{"consumer.override.max.poll.records": "2"})).tasks
         wait_until(lambda: target.failures >= 4)
@@ -122,7 +124,8 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
 def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, target: Target) -> None:
     make_topic(rig.connection.bootstrap, "wide", 4)
     produce(rig, range(40), "wide", 4)
-    target.away_in, target.is_due = {"put"}, True
+    target.away_in = {"put"}
+    target.is_due = True
     limits = {f"consumer.override.{name}.ms": "6000" for name in ("max.poll.interval", "session.timeout")}
     with rig.worker() as worker, rig.worker() as other:
         (task,) = worker.create(config(topics="wide", **limits)).tasks
@@ -143,7 +146,8 @@ def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig
     with rig.worker() as worker:
         (task,) = worker.create(config()).tasks
         wait_until(lambda: "no start" in task.trace)
-        target.away_in, target.retry_after_s = {"open"}, 1.0
+        target.away_in = {"open"}
+        target.retry_after_s = 1.0
         wait_until(lambda: "no open" in task.trace)
         target.away_in = set()
         wait_until(lambda: target.buffered == 2)
@@ -154,7 +158,8 @@ def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig
 def test_a_stop_during_an_outage_commits_nothing_unwritten(rig: ConnectRig, target: Target) -> None:
     produce(rig, [1, -2, 3])
     tolerant = config(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"})
-    target.away_in, target.retry_after_s = {"flush"}, 3600
+    target.away_in = {"flush"}
+    target.retry_after_s = 3600
     with rig.worker() as worker:
         (task,) = worker.create(tolerant).tasks
         wait_until(lambda: "no flush" in task.trace)
@@ -178,7 +183,8 @@ def test_once_does_not_wait_forever(rig: ConnectRig, target: Target, monkeypatch
 def test_a_call_that_does_not_return_is_reported(
     rig: ConnectRig, target: Target, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, blocked: str
 ) -> None:
-    reached, thawed = threading.Event(), threading.Event()
+    reached = threading.Event()
+    thawed = threading.Event()
 
     def reach(method: str) -> None:
         if method == blocked:

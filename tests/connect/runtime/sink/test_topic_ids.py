@@ -14,7 +14,8 @@ from tests.support.wire.topic_admin import make_topic
 
 
 def test_a_topic_with_another_id_is_noticed(rig: ConnectRig) -> None:
-    cluster, clock = Admin(rig.connection), iter(range(0, 100, 10))
+    cluster = Admin(rig.connection)
+    clock = iter(range(0, 100, 10))
     topics = SinkTopicIds(cluster, lambda: next(clock))
     topics.assign(["lines"])
     topics.check()

@@ -16,7 +16,8 @@ def declared(**columns):
 
 def test_a_view_is_read_when_it_appears_before_its_first_batch_and_after_an_edit():
     read = Mock(side_effect=[{}, declared(a="DATE"), declared(b="DATE"), Unreachable(), declared(c="DATE")])
-    views, clock = {}, Mock(return_value=0)
+    views = {}
+    clock = Mock(return_value=0)
     watch = ViewWatch(read, Chain([]), views, clock)
     assert [watch.look_ahead({"v"}) for clock.return_value in (0, 0.5, 1)] == [[], [], ["v"]]
     for clock.return_value, column in (1, "b"), (1.5, "b"), (2, "c"):
@@ -25,7 +26,8 @@ def test_a_view_is_read_when_it_appears_before_its_first_batch_and_after_an_edit
 
 
 def test_another_topic_is_looked_up_until_its_first_batch():
-    read, clock = Mock(side_effect=[Unreachable(), {}]), Mock(return_value=0)
+    read = Mock(side_effect=[Unreachable(), {}])
+    clock = Mock(return_value=0)
     watch = ViewWatch(read, Chain([]), {}, clock)
     with pytest.raises(Unreachable):
         watch.before_batch({"t"})

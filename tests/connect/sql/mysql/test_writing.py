@@ -150,7 +150,8 @@ def test_the_transaction_of_a_frozen_task_ends(mariadb: Target, monkeypatch: pyt
     frozen, successor = (SqlSink("c", {"connection.url": mariadb.url}) for _ in range(2))
     frozen.start()
     successor.start()
-    given, write = records((None, {"n": 1})), frozen._write
+    given = records((None, {"n": 1}))
+    write = frozen._write
 
     def freeze(batch: Any) -> None:
         write(batch)

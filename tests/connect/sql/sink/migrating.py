@@ -59,17 +59,20 @@ def flattened(record: SinkRecord) -> SinkRecord:
 
 def random_history(rng: random.Random) -> tuple[list[str], list[tuple[Any, ...]], list[list[SinkRecord]]]:
     """The final columns and rows of a table whose columns come, go and change names, and its three partitions."""
-    columns, steps = ["a", "b"], []
+    columns = ["a", "b"]
+    steps = []
     rows: dict[int, dict[str, str | None]] = {}
     partitions: list[list[SinkRecord]] = [[], [], []]
     for at in range(1, 40):
-        unused, action = [name for name in "abcde" if name not in columns], rng.randrange(6)
+        unused = [name for name in "abcde" if name not in columns]
+        action = rng.randrange(6)
         keys = [rng.randrange(30)]
         if action == 0 and unused:
             columns.append(rng.choice(unused))
             keys = list(range(3))  # each partition has the new column before it is renamed
         elif action < 3 and len(columns) > 1:
-            old, new = rng.choice(columns), rng.choice(unused) if unused and action == 1 else None
+            old = rng.choice(columns)
+            new = rng.choice(unused) if unused and action == 1 else None
             steps.append((old, new))
             columns = [name for name in (new if name == old else name for name in columns) if name]
             for row in rows.values():

@@ -80,7 +80,8 @@ UNUSUAL = {
 def random_events(chance: random.Random) -> list[Event]:
     events: list[Event] = []
     while len(events) < 60:
-        key, operation = chance.randrange(15), chance.choice("rcuuud")
+        key = chance.randrange(15)
+        operation = chance.choice("rcuuud")
         fields = {
             "a": chance.choice([None, 2**40, *range(60)]),
             "note": chance.choices([None, "", "ä'\\\n", PLACEHOLDER], [3, 3, 3, 2])[0],
@@ -123,7 +124,8 @@ def outcome(target: Target, definition: str, settings: dict[str, str], events: S
     target.sql(f"{definition.format(trigger=TRIGGERS[target.kind])}; CREATE TABLE IF NOT EXISTS u (id int)")
     sink: Any = validate_config({"name": "sink", "connection.url": target.url, **settings}, WorkerSettings({})).make()
     sink.skips_bad_records = True
-    messages, rejected = messages_of(events), []
+    messages = messages_of(events)
+    rejected = []
     try:
         sink.start()
         sink.open([TopicPartition("t", 0), TopicPartition("t", 1)])
@@ -142,7 +144,8 @@ def outcome(target: Target, definition: str, settings: dict[str, str], events: S
 @pytest.fixture(autouse=True)
 def written_runs(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Allow short runs, and collect whether each run was written by column."""
-    results, write_run = [], RowWriter.write_run
+    results = []
+    write_run = RowWriter.write_run
     monkeypatch.setattr(change_columns, "_RUN_MESSAGES_MIN", 3)
     monkeypatch.setattr(change_columns, "_INNER_RUN_MESSAGES_MIN", 3)
     monkeypatch.setattr(dialect, "_STAGE_ROWS", 4)
@@ -228,7 +231,8 @@ def test_generated_columns_end_the_decoding_of_runs(
     postgresql.sql(TABLE.format(column))
     config = validate_config({"name": "sink", "connection.url": postgresql.url, **DEBEZIUM}, WorkerSettings({}))
     conversion = SinkConversion(config, config.make_chain(), takes_rows=False, tolerates=False)
-    messages, place = messages_of([event("c", key, a=key) for key in range(10)]), TopicPartition("t", 0)
+    messages = messages_of([event("c", key, a=key) for key in range(10)])
+    place = TopicPartition("t", 0)
     sink: Any = config.make()
     try:
         sink.start()

@@ -30,7 +30,8 @@ def snapshot(number: int, key: Sequence[str], *rows: Row, moved: bool = False) -
 def history(chance: random.Random) -> tuple[list[list[SinkRecord]], list[tuple[int, int]]]:
     """Three partitions of a table whose key changes, at times before it was read again; and its rows at the end."""
     logs: list[list[SinkRecord]] = [[], [], []]
-    live, key = {0: 0}, ["id"]
+    live = {0: 0}
+    key = ["id"]
     headers: list[tuple[str, bytes]] = []
 
     def row(number: int) -> Row:
@@ -63,7 +64,8 @@ def test_keys_that_change_several_times_leave_no_stale_row(target: Target, seed:
     logs, rows = history(chance)
     records: list[SinkRecord] = []
     while logs := [log for log in logs if log]:
-        log, count = chance.choice(logs), chance.randrange(1, 12)
+        log = chance.choice(logs)
+        count = chance.randrange(1, 12)
         records += log[:count]
         del log[:count]
     topics = with_partitions(target, 3)
@@ -74,7 +76,8 @@ def test_keys_that_change_several_times_leave_no_stale_row(target: Target, seed:
 
 @on_servers
 def test_rows_that_have_the_new_key_stay_while_they_are_read_again(target: Target) -> None:
-    copy, rows = Copy(target), [{"id": number, "shop": "a"} for number in (1, 2, 3)]
+    copy = Copy(target)
+    rows = [{"id": number, "shop": "a"} for number in (1, 2, 3)]
     copy.put(*map(change, rows))
     first, last = snapshot(5, ["id", "shop"], rows[0], {"id": 1, "shop": "b"})
     copy.put(first)
@@ -88,7 +91,9 @@ def test_rows_that_have_the_new_key_stay_while_they_are_read_again(target: Targe
 def test_the_statements_of_a_stop_work_and_need_no_signal(target: Target, settings: dict[str, str]) -> None:
     Copy(target).put(change({"id": 1}))
     target.sql("CREATE TABLE child (id int, FOREIGN KEY (id) REFERENCES t (id))")
-    copy, key, row = Copy(target, settings), ["id", "code"], {"id": 2, "code": "b"}
+    copy = Copy(target, settings)
+    key = ["id", "code"]
+    row = {"id": 2, "code": "b"}
     batch = [change({"id": 3}), change(row, key=key, at=4, headers=[AWAITS_SNAPSHOT]), *snapshot(5, key, row)]
     with pytest.raises(UnusableTable) as caught:  # not a bad record, which errors.tolerance could skip
         copy.put(*batch)
@@ -126,7 +131,8 @@ def test_late_records_from_before_added_partitions_do_not_overwrite_a_snapshot(t
 
 
 def test_a_copy_keeps_its_rows_while_its_source_has_no_key(target, caplog):
-    mark, copy = SnapshotMark(3, "t", SnapshotState.READ), Copy(target)
+    mark = SnapshotMark(3, "t", SnapshotState.READ)
+    copy = Copy(target)
     copy.put(change({"id": 1, "v": 1}), change({"id": 2, "v": 1}))
     headers = {"u": AWAITS_SNAPSHOT, "t": structs.replace(mark, carrier=True).header, "r": mark.header}
     changes = (change({"id": 1, "v": 2}, op=op, headers=[header]) for op, header in headers.items())

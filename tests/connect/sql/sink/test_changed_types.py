@@ -20,7 +20,8 @@ from tests.connect.sql.sink.migrating import FIXED, Copy, change
 DATE = Schema("int32", True, "io.debezium.time.Date")
 INSTANT = Schema("string", True, "io.debezium.time.ZonedTimestamp")
 UUID = Schema("string", True, "io.debezium.data.Uuid")
-TEXT, BYTES = Schema("string", True), Schema("bytes", True)
+TEXT = Schema("string", True)
+BYTES = Schema("bytes", True)
 AN_UUID = "00000000-0000-4000-8000-000000000001"
 APPEND = {"insert.mode": "insert", "primary.key.mode": "none", "delete.enabled": "false"}
 
@@ -39,7 +40,8 @@ def retyped(row: Mapping[str, Any], field: str, schema: Schema) -> SinkRecord:
 @pytest.mark.parametrize("settings", [{}, FIXED])
 def test_a_number_that_becomes_a_timestamp_gets_such_a_column(target: Target, settings: Mapping[str, str]) -> None:
     Copy(target).put(change({"id": 1, "a": 5}))
-    copy, record = Copy(target, settings), retyped({"id": 1, "a": "2020-01-02T12:00:00Z"}, "a", INSTANT)
+    copy = Copy(target, settings)
+    record = retyped({"id": 1, "a": "2020-01-02T12:00:00Z"}, "a", INSTANT)
     if settings:
         copy.obey(copy.stop_message(record, skips_bad_records=True))
     copy.put(record, change({"id": 2, "a": 6}))  # the second is older, as from another partition
@@ -47,7 +49,8 @@ def test_a_number_that_becomes_a_timestamp_gets_such_a_column(target: Target, se
 
 
 def test_a_key_with_another_type_needs_a_new_table(postgresql: Target) -> None:
-    copy, record = Copy(postgresql), retyped({"id": AN_UUID}, "id", UUID)
+    copy = Copy(postgresql)
+    record = retyped({"id": AN_UUID}, "id", UUID)
     copy.put(change({"id": 1}))
     copy.obey(copy.stop_message(record))
     copy.put(change({"id": 2}), record, change({"id": 3}))  # the others are older
@@ -120,7 +123,8 @@ def read(row: Mapping[str, Any], mark: SnapshotMark, types: Mapping[str, Schema]
 @pytest.mark.parametrize("settings", [{}, FIXED])
 def test_a_restore_takes_a_changed_type_back(target: Target, settings: Mapping[str, str]) -> None:
     Copy(target).put(change({"id": 1, "a": 5}), retyped({"id": 1, "a": 18263}, "a", DATE))
-    copy, restored = Copy(target, settings), read({"id": 1, "a": 5}, SnapshotMark(9, "t", SnapshotState.READING))
+    copy = Copy(target, settings)
+    restored = read({"id": 1, "a": 5}, SnapshotMark(9, "t", SnapshotState.READING))
     if settings:
         copy.obey(copy.stop_message(restored))
     copy.put(restored)
@@ -131,7 +135,8 @@ def test_a_restore_takes_a_changed_type_back(target: Target, settings: Mapping[s
 
 
 def test_json_that_becomes_text_in_mariadb_gets_a_statement_that_works(mariadb):
-    copy, record = Copy(mariadb), retyped({"id": 1, "a": "plain"}, "a", TEXT)
+    copy = Copy(mariadb)
+    record = retyped({"id": 1, "a": "plain"}, "a", TEXT)
     copy.put(change({"id": 1, "a": "{}"}, types={"a": schemas.JSON}))
     copy.obey(copy.stop_message(record))
     copy.put(record)
@@ -151,7 +156,8 @@ def test_a_column_with_another_meaning_gets_a_warning(postgresql, caplog, column
 
 
 def test_an_array_keeps_its_bounds(postgresql):
-    copy, header = Copy(postgresql), ("moldau.texts", b'{"a": [2, "[0:1]={7,1}"]}')
+    copy = Copy(postgresql)
+    header = ("moldau.texts", b'{"a": [2, "[0:1]={7,1}"]}')
     copy.put(change({"id": 1, "a": [7, 1]}, types={"a": Schema("array", items=schemas.INT32)}, headers=[header]))
     assert copy.rows("a[0]") == [(7,)]
 
@@ -175,7 +181,8 @@ def test_a_column_that_converts_its_values_gets_a_warning(sqlite, caplog, column
 
 
 def test_a_decimal_key_that_an_earlier_release_stored_as_base64_stops_the_sink(sqlite):
-    copy, record = Copy(sqlite), change({"id": Decimal(1)}, types={"id": Schema("decimal")})
+    copy = Copy(sqlite)
+    record = change({"id": Decimal(1)}, types={"id": Schema("decimal")})
     copy.put(change({"id": "AQ=="}))
     sqlite.sql("DELETE FROM moldau_connect_offsets WHERE topic LIKE 'moldau:%'")
     copy.obey(copy.stop_message(record))
@@ -195,7 +202,8 @@ def test_a_decimal_key_that_sqlite_widens_to_text_still_finds_its_rows(sqlite: T
         schema = Schema("decimal", scale=5, parameters={"connect.decimal.precision": str(digits)})
         return change({"id": Decimal(key), "a": digits}, types={"id": schema})
 
-    copy, keys = Copy(sqlite), ["-2.00000", "0.00005", "1.50000", "12345678901234567890.00001"]
+    copy = Copy(sqlite)
+    keys = ["-2.00000", "0.00005", "1.50000", "12345678901234567890.00001"]
     copy.put(*(row(key, 10) for key in keys[:3]))
     copy.put(*(row(key, 30) for key in keys))
     assert copy.rows() == [(key, 30) for key in keys]

@@ -416,7 +416,8 @@ def test_few_records_that_are_refused_are_found_without_trying_each(
     sink.start()
     sink.open([TopicPartition("t", 0)])
     values = [{"id": number, "size": 7} for number in range(1000)]
-    values[17]["id"], values[600]["id"] = 16, 5
+    values[17]["id"] = 16
+    values[600]["id"] = 5
     written = []
     write = SqlSink._write
     monkeypatch.setattr(SqlSink, "_write", lambda self, records: written.append(len(records)) or write(self, records))

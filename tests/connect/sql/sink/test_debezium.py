@@ -101,7 +101,8 @@ def test_a_stored_key_change_is_completed(sqlite: Target) -> None:
 
 
 def test_the_placeholder_is_recognized_in_each_type() -> None:
-    text, content = PLACEHOLDER, PLACEHOLDER.encode()
+    text = PLACEHOLDER
+    content = PLACEHOLDER.encode()
     forms = [text, content, base64.b64encode(content).decode(), [text], [content], list(content), {text: text}]
     forms += [f'{{"{text}":"{text}"}}', ["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]]
     others = [None, 1, "", [], [text, text], {}, f" {text}"]

@@ -68,7 +68,8 @@ def test_every_captured_type_returns_to_its_column(postgresql: Target, mariadb: 
     decode = JsonConverter({}).decode
     given = []
     for offset, each in enumerate(encoded):
-        (key, key_schema), (value, schema) = decode(each.key), decode(each.value)
+        key, key_schema = decode(each.key)
+        value, schema = decode(each.value)
         given.append(SinkRecord("t", 0, offset, key, value, value_schema=schema, key_schema=key_schema))
     postgresql.sql(f"{TYPES_SETUP}; {create_types_table('t')}")
     assert apply(postgresql, given) == []

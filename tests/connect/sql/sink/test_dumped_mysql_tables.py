@@ -40,7 +40,8 @@ def test_a_key_that_its_character_set_lacks_is_a_bad_record(mariadb: Target) -> 
 @pytest.mark.parametrize("settings", [{}, FIXED], ids=["evolves", "fixed"])
 def test_an_enum_gets_the_new_members_of_its_source(mariadb: Target, settings: dict[str, str]) -> None:
     mariadb.sql("CREATE TABLE t (id int PRIMARY KEY, e enum('a','b') NOT NULL DEFAULT 'b')")
-    copy, record = Copy(mariadb, settings), change({"id": 2, "e": "it's"}, types={"e": schemas.enum(["it's", "b"])})
+    copy = Copy(mariadb, settings)
+    record = change({"id": 2, "e": "it's"}, types={"e": schemas.enum(["it's", "b"])})
     copy.put(change({"id": 1, "e": "a"}))
     if settings:
         copy.obey(copy.stop_message(record))
@@ -77,7 +78,8 @@ def test_a_column_follows_a_type_that_only_mysql_has(mariadb, declared, schema, 
 def test_the_statement_for_a_column_that_the_sink_cannot_alter_works(mariadb, row):
     mariadb.sql("CREATE TABLE t (id int PRIMARY KEY, v varchar(9) CHARACTER SET latin1)")
     mariadb.sql("CREATE TABLE child (t int, FOREIGN KEY (t) REFERENCES t (id))")
-    copy, record = Copy(mariadb), change(row, types={"id": schemas.INT64})
+    copy = Copy(mariadb)
+    record = change(row, types={"id": schemas.INT64})
     copy.obey(copy.stop_message(record))
     copy.put(record)
     assert copy.rows() == [tuple(row.values())]

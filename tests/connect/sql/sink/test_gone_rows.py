@@ -77,7 +77,8 @@ class Topics:
 
     def apply(self, *records: SinkRecord, batch: int = 500) -> list[int]:
         """Returns the keys in the table."""
-        group, sink = MemoryGroup(self.numbered(records)), self.sink()
+        group = MemoryGroup(self.numbered(records))
+        sink = self.sink()
         group.run(sink, batch=batch)
         self.counts += sink.counts
         self.refused += group.refused
@@ -163,9 +164,12 @@ def history(chance: random.Random, partitions: int) -> tuple[list[list[SinkRecor
     live: set[int] = set()
     state: tuple[str, int, int] | None = None
     for number in range(1, 40):
-        key, records = chance.randrange(1, 12), []
+        key = chance.randrange(1, 12)
+        records = []
         if (choice := chance.random()) < 0.08:
-            live, state, records = set(), ("truncated", 0, number), [change("t", None)]
+            live = set()
+            state = ("truncated", 0, number)
+            records = [change("t", None)]
         elif choice < 0.2:
             live = {key for key in live if chance.random() < 0.5}
             state = ("read", len(live), number)
@@ -189,7 +193,8 @@ def test_the_copy_is_equal_in_whichever_order_partitions_are_read(sqlite: Target
     sqlite.sql("CREATE TABLE t (id int PRIMARY KEY, note text)")
     records: list[SinkRecord] = []
     while logs := [log for log in logs if log]:
-        log, count = chance.choice(logs), chance.randrange(1, 12)
+        log = chance.choice(logs)
+        count = chance.randrange(1, 12)
         records += log[:count]
         del log[:count]
     assert with_partitions(sqlite, 3).apply(*records, batch=chance.choice([1, 7, 500])) == live

@@ -127,6 +127,7 @@ def test_a_snapshot_deletes_no_rows_of_a_table_that_inherits_from_its_own(postgr
 
 
 def test_a_flattened_array_of_dates_gets_a_column_of_dates(postgresql: Target) -> None:
-    copy, days = Copy(postgresql), Schema("array", True, items=schemas.DATE)
+    copy = Copy(postgresql)
+    days = Schema("array", True, items=schemas.DATE)
     copy.put(flattened(change({"id": 1, "days": [1]}, types={"days": days})))
     assert copy.rows("days::text") == [("{1970-01-02}",)]

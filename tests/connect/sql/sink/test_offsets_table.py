@@ -77,7 +77,8 @@ def test_offsets_belong_to_the_origin_of_routed_records(sqlite: Target) -> None:
 
 
 def test_a_task_that_gets_its_partition_back_rejects_what_it_read_before(generic: Target) -> None:
-    zombie, successor = _opened(generic), _opened(generic)
+    zombie = _opened(generic)
+    successor = _opened(generic)
     successor.put(_numbers(range(3)))
     with pytest.raises(OffsetsMoved):
         zombie.put(_numbers(range(2)))

@@ -13,7 +13,8 @@ from tests.connect.sql.sink.test_gone_rows import Topics, rows, snapshot
 def test_the_statement_for_a_unique_constraint_works_with_foreign_keys(target: Target) -> None:
     target.sql("CREATE TABLE t (id int PRIMARY KEY, place int UNIQUE)")
     target.sql("CREATE TABLE child (place int, FOREIGN KEY (place) REFERENCES t (place))")
-    copy, records = Copy(target), [change({"id": key, "place": place}) for key, place in [(1, 1), (2, 1), (1, 3)]]
+    copy = Copy(target)
+    records = [change({"id": key, "place": place}) for key, place in [(1, 1), (2, 1), (1, 3)]]
     copy.obey(copy.stop_message(*records), "drop the constraint: ")
     copy.put(*records)
     assert copy.rows() == [(1, 3), (2, 1)]
@@ -25,7 +26,8 @@ def test_triggers_fire_on_a_table_with_foreign_keys(postgresql: Target, caplog: 
         "CREATE FUNCTION zero() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN new.v = 0; RETURN new; END';"
         "CREATE TRIGGER zero BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION zero()"
     )
-    copy, orphan = Copy(postgresql), change({"id": 2, "parent": 9, "v": 5})
+    copy = Copy(postgresql)
+    orphan = change({"id": 2, "parent": 9, "v": 5})
     copy.put(change({"id": 1, "parent": 1, "v": 5}))
     assert caplog.text.count("may make the copy differ") == 1
     assert "moldau.replica.mode=always" in copy.stop_message(orphan)

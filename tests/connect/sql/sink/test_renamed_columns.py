@@ -59,7 +59,8 @@ def test_a_swap_is_applied_once(target: Target) -> None:
 def test_a_swap_is_not_repeated_after_a_crash_between_ddl_and_commit(
     mariadb: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    copy, swapped = Copy(mariadb), change({"id": 2, "b": "A", "a": "B"}, *SWAP, at=5)
+    copy = Copy(mariadb)
+    swapped = change({"id": 2, "b": "A", "a": "B"}, *SWAP, at=5)
     copy.put(change({"id": 1, "a": "A", "b": "B"}))
     with monkeypatch.context() as patch:
         patch.setattr(renamed_columns, "_complete", lambda *_: 1 / 0)
@@ -72,7 +73,8 @@ def test_a_swap_is_not_repeated_after_a_crash_between_ddl_and_commit(
 
 def test_without_the_right_to_evolve_the_message_has_the_renames(target: Target) -> None:
     Copy(target).put(change({"id": 1, "a": "A", "b": "B"}))
-    copy, swapped = Copy(target, FIXED), change({"id": 2, "b": "A", "a": "B"}, *SWAP, at=5)
+    copy = Copy(target, FIXED)
+    swapped = change({"id": 2, "b": "A", "a": "B"}, *SWAP, at=5)
     message = copy.stop_message(swapped)
     assert message == copy.stop_message(swapped)
     assert "the table t renamed a to x" in message
@@ -132,7 +134,8 @@ def test_flattened_events_are_followed_too(sqlite: Target) -> None:
 @on_servers
 def test_a_column_that_is_dropped_and_added_again_has_no_old_values(target: Target) -> None:
     target.sql("CREATE TABLE t (id int PRIMARY KEY, a varchar(9) NOT NULL, b text, c text, d text)")
-    copy, drops = Copy(target), [("a", None), ("b", None), ("d", None), ("c", "d")]
+    copy = Copy(target)
+    drops = [("a", None), ("b", None), ("d", None), ("c", "d")]
     copy.put(change({"id": 1, "a": "old", "b": "old", "c": "kept", "d": "old"}))
     copy.put(change({"id": 2}, *drops[:3], at=4))
     assert copy.rows("id, a") == [(1, "old"), (2, None)]
@@ -208,7 +211,8 @@ def test_a_mysql_table_with_a_key_of_its_own_is_still_written(mariadb: Target) -
 def test_old_rows_do_not_get_the_default_of_an_optional_column(
     sqlite: Target, caplog: pytest.LogCaptureFixture
 ) -> None:
-    copy, types = Copy(sqlite), {"plan": Schema("string", optional=True, default="paid")}
+    copy = Copy(sqlite)
+    types = {"plan": Schema("string", optional=True, default="paid")}
     copy.put(change({"id": 1}))
     copy.put(change({"id": 2}), change({"id": 3, "plan": "free"}, types=types))
     assert copy.rows() == [(1, None), (2, None), (3, "free")]
@@ -223,7 +227,8 @@ def test_a_table_that_stores_events_keeps_its_columns(sqlite: Target) -> None:
 
 
 def test_an_unseen_column_that_replaces_a_dropped_one_shows_no_old_values(sqlite: Target) -> None:
-    copy, record = Copy(sqlite), change({"id": 2, "b": "new"}, ("b", None), ("a", "b"), at=5)
+    copy = Copy(sqlite)
+    record = change({"id": 2, "b": "new"}, ("b", None), ("a", "b"), at=5)
     copy.put(change({"id": 1, "b": "old"}))
     copy.obey(copy.stop_message(record))
     copy.put(record)
@@ -240,7 +245,8 @@ def test_random_migrations_give_the_source_in_any_order_of_partitions(sqlite: Ta
     try:
         while waiting := [number for number, records in enumerate(partitions) if records]:
             number, size = rng.choice(waiting), rng.randint(1, 12)
-            batch, partitions[number] = partitions[number][:size], partitions[number][size:]
+            batch = partitions[number][:size]
+            partitions[number] = partitions[number][size:]
             copy.send(tasks[number], *batch, partition=number)
     finally:
         for task in tasks:
@@ -257,7 +263,8 @@ def test_postgresql_follows_a_rename_that_changes_only_the_case(postgresql):
 
 @on_servers
 def test_the_default_of_a_dropped_column_fills_no_later_row(target):
-    copy, drop = Copy(target), ("v", None)
+    copy = Copy(target)
+    drop = ("v", None)
     sink = copy.task()
     try:
         copy.send(sink, change({"id": 1, "v": 1}, types={"v": Schema("int32", default=4)}))
@@ -269,7 +276,8 @@ def test_the_default_of_a_dropped_column_fills_no_later_row(target):
 
 
 def test_an_excluded_field_that_is_renamed_stops_the_sink(target):
-    copy, record = Copy(target, {"field.exclude.list": "ssn"}), change({"id": 2, "tax": "x"}, ("ssn", "tax"), at=2)
+    copy = Copy(target, {"field.exclude.list": "ssn"})
+    record = change({"id": 2, "tax": "x"}, ("ssn", "tax"), at=2)
     copy.put(change({"id": 1, "ssn": "x"}))
     assert "renamed ssn to tax: rename it in field.exclude.list" in copy.stop_message(record)
     copy.settings["field.exclude.list"] = "tax"

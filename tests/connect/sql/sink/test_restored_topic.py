@@ -236,7 +236,9 @@ def test_a_lagging_sink_does_not_mix_records_from_before_and_after_a_restore(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node.config["consumer.override.session.timeout.ms"] = "60000"
-    read, may_read, stalled = SinkTask._read, threading.Event(), list[Any]()
+    read = SinkTask._read
+    may_read = threading.Event()
+    stalled = list[Any]()
 
     def read_when_allowed(task: SinkTask) -> Any:
         if not may_read.is_set():

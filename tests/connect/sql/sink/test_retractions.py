@@ -43,7 +43,8 @@ def test_a_retraction_is_never_stored(
 ) -> None:
     target.sql(f"CREATE TABLE t (id int {'PRIMARY KEY' if settings else ''}, paid int)")
     common = {"name": "sink", "connector.class": "JdbcSink", "topics": "t", "connection.url": target.url}
-    config, place = validate_config(common | settings, WorkerSettings({})), TopicPartition("t", 0)
+    config = validate_config(common | settings, WorkerSettings({}))
+    place = TopicPartition("t", 0)
     messages = []
     for offset, (key, paid, headers) in enumerate(CHANGES):
         value = json.dumps({"id": key, "paid": paid}).encode()

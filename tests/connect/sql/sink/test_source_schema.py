@@ -80,7 +80,8 @@ def test_a_narrow_column_stays_while_its_values_fit(postgresql: Target) -> None:
 @pytest.mark.parametrize("row", [{"v": "abc", "w": 1}, {"v": None, "w": 1}, {"v": 1}], ids=["type", "null", "dropped"])
 def test_without_the_right_to_evolve_the_message_has_the_statement(target: Target, row: dict[str, Any]) -> None:
     target.sql("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL, w int NOT NULL)")
-    copy, record = Copy(target, FIXED), change({"id": 1, **row})
+    copy = Copy(target, FIXED)
+    record = change({"id": 1, **row})
     message = copy.stop_message(record)
     assert "table t" in message
     copy.obey(message)
@@ -146,7 +147,8 @@ def test_other_records_keep_the_foreign_keys_in_a_batch_with_captured_ones(serve
 
 def test_a_foreign_key_that_is_checked_is_named_with_its_statement(server: Target) -> None:
     _create_shops(server)
-    copy, record = Copy(server, {"moldau.replica.mode": "never"}), change({"id": 1, "shop": 1})
+    copy = Copy(server, {"moldau.replica.mode": "never"})
+    record = change({"id": 1, "shop": 1})
     copy.obey(copy.stop_message(record), "drop the foreign key: ")
     copy.put(record)
     assert copy.rows() == [(1, 1)]
@@ -156,7 +158,8 @@ def test_a_user_who_may_not_write_as_a_replica_is_told_the_grant(
     postgresql: Target, plain_user: dict[str, str]
 ) -> None:
     _create_shops(postgresql, "ON DELETE CASCADE")
-    copy, record = Copy(postgresql, plain_user), change({"id": 1, "shop": 1})
+    copy = Copy(postgresql, plain_user)
+    record = change({"id": 1, "shop": 1})
     assert "would cascade" in copy.stop_message(change({"id": 1}, topic="shops", op="d", headers=NEW_KEY))
     copy.obey(copy.stop_message(record))
     copy.put(record)
@@ -165,7 +168,8 @@ def test_a_user_who_may_not_write_as_a_replica_is_told_the_grant(
 
 def test_a_user_who_may_not_alter_is_told_the_statement(postgresql: Target, plain_user: dict[str, str]) -> None:
     postgresql.sql("CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 1)")
-    copy, record = Copy(postgresql, plain_user), change({"id": 2, "b": "x"}, ("a", "b"))
+    copy = Copy(postgresql, plain_user)
+    record = change({"id": 2, "b": "x"}, ("a", "b"))
     for _ in ("rename", "type"):
         copy.obey(copy.stop_message(record))
     copy.put(record)

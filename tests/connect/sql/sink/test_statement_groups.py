@@ -106,6 +106,7 @@ def test_grouping_keeps_each_change_and_the_order_of_each_key() -> None:
 
 
 def test_only_the_changes_of_one_key_keep_their_order() -> None:
-    write, delete = ("a",), None
+    write = ("a",)
+    delete = None
     assert by_key([write, delete, write, write], [1, 1, 2, 1]) == [[0, 2], [1], [3]]
     assert list(without_repeats([1, 2, 1, 3])) == [slice(0, 2), slice(2, 4)]

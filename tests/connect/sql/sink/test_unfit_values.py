@@ -82,7 +82,8 @@ def test_an_upsert_removes_the_unfit_values_of_the_older_row(sqlite: Target) -> 
 
 
 def test_a_sink_that_may_not_alter_its_table_needs_the_column(sqlite: Target) -> None:
-    settings, given = CREATE | {"auto.evolve": "false"}, lines({"n": 1}, {"n": 0.5})
+    settings = CREATE | {"auto.evolve": "false"}
+    given = lines({"n": 1}, {"n": 0.5})
     assert run(sqlite, settings, given, batch=1).refused == given[1:]
     sqlite.sql("ALTER TABLE t ADD moldau_unfit text")
     run(sqlite, settings, given)

@@ -44,7 +44,8 @@ JSON_KEYS = {"key.converter": "JsonConverter", "key.converter.schemas.enable": "
 @pytest.fixture(scope="module")
 def copy(tmp_path_factory):
     """Run the program before and after some changes. Yield a function that copies a view, and returns any failure."""
-    directory, app = tmp_path_factory.mktemp("keys"), App("post")
+    directory = tmp_path_factory.mktemp("keys")
+    app = App("post")
     app.sql(SCRIPT)
     with ThreadedBroker() as broker:
         topics = Topics(broker.bootstrap_servers)

@@ -22,7 +22,8 @@ from tests.support.stored_topics import Sent, Topics
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
 
-DAY, MOMENT = date(2026, 3, 1), datetime(2026, 3, 1, 10)
+DAY = date(2026, 3, 1)
+MOMENT = datetime(2026, 3, 1, 10)
 VALUES = {
     "NULL::INT": None,
     "'2026-03-01'": "2026-03-01",
@@ -68,7 +69,8 @@ def registry():
 @pytest.fixture(scope="module")
 def copy(tmp_path_factory, registry):
     """Run the program. Yield a function that copies topics to a database, and returns the sink's failure."""
-    directory, app = tmp_path_factory.mktemp("views"), App("shop")
+    directory = tmp_path_factory.mktemp("views")
+    app = App("shop")
     app.sql("CREATE TABLE sales (sold TIMESTAMP, price DECIMAL(9, 2), note TEXT); CREATE TABLE bids (id INT, lot INT)")
     app.sql(";".join(f"CREATE MATERIALIZED VIEW {view}" for view in VIEWS))
     with ThreadedBroker() as broker:

@@ -35,7 +35,8 @@ def keyless(op: str, row: dict[str, Any], before: dict[str, Any] | None = None, 
 
 def test_a_change_without_a_key_affects_one_of_the_equal_rows(target: Target, caplog: pytest.LogCaptureFixture) -> None:
     row = {"name": "a%", "n": 1, "none": None, "doc": '{"b":1,  "a":2}', "real": 0.1}
-    upper, copy = row | {"name": "A%"}, Copy(target)
+    upper = row | {"name": "A%"}
+    copy = Copy(target)
     copy.put(keyless("r", upper), *[keyless("r", row)] * 3, change({"id": 1}, topic="other"))
     copy.put(keyless("u", row | {"n": 2}, row), keyless("d", row), SinkRecord("t", 0, 0, None, None))
     assert sorted(copy.rows("name, n")) == [("A%", 1), ("a%", 1), ("a%", 2)]
@@ -46,7 +47,8 @@ def test_a_change_without_a_key_affects_one_of_the_equal_rows(target: Target, ca
 
 
 def test_a_table_without_a_key_is_read_again_and_gets_a_key(target: Target) -> None:
-    copy, mark = Copy(target), SnapshotMark(2, "t", SnapshotState.READ)
+    copy = Copy(target)
+    mark = SnapshotMark(2, "t", SnapshotState.READ)
     copy.put(keyless("r", {"n": 1}), keyless("r", {"n": 2}))
     carrier = keyless("t", {}, headers=[structs.replace(mark, carrier=True).header])
     copy.put(carrier, keyless("r", {"n": 2}, headers=[mark.header, REPEATED_TABLE]))
@@ -83,7 +85,8 @@ def test_each_copy_whose_source_lost_its_key_is_reported_until_a_snapshot(target
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize(("lost_after", "is_wrong"), [(4, False), (5, True)])
 def test_only_a_later_snapshot_repairs_a_copy_whichever_partition_comes_first(sqlite, step, lost_after, is_wrong):
-    copy, mark = Copy(sqlite), SnapshotMark(lost_after, "t", SnapshotState.READ)
+    copy = Copy(sqlite)
+    mark = SnapshotMark(lost_after, "t", SnapshotState.READ)
     copy.put(change({"id": 1}))
     records = keyless("c", {"id": 2}, headers=[mark.header]), change({"id": 1}, op="r", headers=[LAST])
     with ExitStack() as stack:
@@ -94,7 +97,8 @@ def test_only_a_later_snapshot_repairs_a_copy_whichever_partition_comes_first(sq
 
 
 def test_a_row_that_is_missing_after_a_migration_is_reported_until_a_snapshot(target: Target) -> None:
-    copy, mark = Copy(target), SnapshotMark(2, "t", SnapshotState.READ, carrier=True)
+    copy = Copy(target)
+    mark = SnapshotMark(2, "t", SnapshotState.READ, carrier=True)
     copy.put(keyless("c", {"n": 1}))
     copy.put(keyless("d", {"n": 1, "added": 7}))
     assert "of t is wrong: a changed row is missing" in differences(copy)
@@ -103,7 +107,8 @@ def test_a_row_that_is_missing_after_a_migration_is_reported_until_a_snapshot(ta
 
 
 def test_a_copy_follows_a_source_that_lost_its_key_once_its_own_is_dropped(postgresql: Target) -> None:
-    copy, mark = Copy(postgresql), SnapshotMark(2, "t", SnapshotState.READ)
+    copy = Copy(postgresql)
+    mark = SnapshotMark(2, "t", SnapshotState.READ)
     copy.put(change({"id": 1}))
     postgresql.sql("ALTER TABLE t DROP CONSTRAINT t_pkey")
     carrier = keyless("t", {}, headers=[structs.replace(mark, carrier=True).header])
@@ -129,7 +134,8 @@ def test_only_the_retry_of_a_topic_waits_briefly_for_locks(sqlite: Target) -> No
     copy = Copy(sqlite)
     with ExitStack() as stack, patch.object(Database, "limit_lock_waits") as limit:
         stack.callback((sink := copy.task()).stop)
-        sink.has_several_topics, sink.suspect_topics = True, {"busy"}
+        sink.has_several_topics = True
+        sink.suspect_topics = {"busy"}
         for topic, wait_ms in ("busy", 250), ("t", 10_000):
             copy.send(sink, change({"id": 1}, topic=topic))
             limit.assert_called_with(wait_ms)
@@ -198,7 +204,8 @@ def test_keys_that_the_target_merges_are_reported(target: Target, caplog: pytest
 
 
 def test_a_backlog_in_which_a_uuid_replaces_the_key_is_copied(postgresql: Target) -> None:
-    copy, uuid = Copy(postgresql), "00000000-0000-0000-0000-000000000001"
+    copy = Copy(postgresql)
+    uuid = "00000000-0000-0000-0000-000000000001"
     new = change({"id": uuid, "v": "a"}, ("id", None), op="r", at=5, types={"id": schemas.UUID}, headers=[LAST])
     copy.put(change({"id": 1, "v": "a"}, op="r"), new)
     assert copy.rows("id::text, v") == [(uuid, "a")]

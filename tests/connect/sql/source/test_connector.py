@@ -128,7 +128,9 @@ def test_a_table_without_an_index_is_not_read_for_each_batch(
     rows = [f"({number}, '2026-01-01 00:{number // 60:02}:{number % 60:02}')" for number in range(1500)]
     target.sql(f"INSERT INTO t VALUES {', '.join(reversed(rows))}")
     settings = {"connection.url": target.url, **SETTINGS, "batch.max.rows": "10", "table.whitelist": "t", **more}
-    positions, found, queries = Positions(), [], 0
+    positions = Positions()
+    found = []
+    queries = 0
     for most in (50, 1000):  # the second one goes on in the middle of what the first one had read
         source = SqlSource("c", settings)
         source.start(positions)

@@ -51,7 +51,9 @@ def test_each_number_is_seen_once(data: st.DataObject) -> None:
     running: set[int] = set()
     committed: set[int] = set()
     seen: list[int] = []
-    taken, last, settled = 0, None, None
+    taken = 0
+    last = None
+    settled = None
     settling: WriterBarrier | None = None
     stored = ""
 
@@ -81,7 +83,8 @@ def test_each_number_is_seen_once(data: st.DataObject) -> None:
         elif step == "look":
             look()
         elif step == "restart":
-            settled, settling = None, None
+            settled = None
+            settling = None
         elif running:
             number = data.draw(st.sampled_from(sorted(running)))
             running.discard(number)

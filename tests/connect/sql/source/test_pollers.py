@@ -117,7 +117,8 @@ def test_a_transaction_that_writes_long_after_its_start_loses_no_row(
     monkeypatch.setattr(postgresql_module, "_CLOCK", "SELECT clock_timestamp()")  # every transaction counts as old
     postgresql.sql(f"ALTER TABLE t ADD at {column} DEFAULT now()")
     asked = ASKED._replace(mode=mode, timestamps=["at"])
-    each, position = _poller(database, None, asked), None
+    each = _poller(database, None, asked)
+    position = None
 
     def read_all() -> list[int]:
         nonlocal each, position

@@ -25,7 +25,8 @@ def test_all_rows_come_in_order_and_those_of_one_time_together(times: list[int],
 
 
 def test_the_read_ahead_limit_follows_the_row_size() -> None:
-    small, large = ReadAheadBuffer(10), ReadAheadBuffer(10)
+    small = ReadAheadBuffer(10)
+    large = ReadAheadBuffer(10)
     for _ in range(20):
         small.put([(1, "x")] * 10)
         small.raise_limit()

@@ -78,7 +78,8 @@ def test_a_custom_query_is_read_in_each_mode(any_target: Target, mode: str) -> N
 def test_a_query_has_the_types_of_its_table(server: Target) -> None:
     columns = "id bigint PRIMARY KEY, s smallint, price numeric(10, 2), f real, day date, at timestamp(3), name text"
     server.sql(f"CREATE TABLE t ({columns}); INSERT INTO t VALUES (1, 2, 3.5, 0.1, '2026-01-01', '2026-01-01', 'x')")
-    [table], [query] = read(server, {}), read(server, {"query": "SELECT * FROM t", "topic.prefix": "t", "mode": "bulk"})
+    [table] = read(server, {})
+    [query] = read(server, {"query": "SELECT * FROM t", "topic.prefix": "t", "mode": "bulk"})
     assert query == table
     assert query.value["price"] == Decimal("3.50")
 
@@ -134,7 +135,8 @@ def test_tasks_divide_the_tables_and_new_ones_are_found(sqlite: Target) -> None:
         dividing.stop()
         found = []
         for share in shares:
-            task, topics = source(sqlite, {}), MemoryTopics()
+            task = source(sqlite, {})
+            topics = MemoryTopics()
             task.share = share
             topics.run(task)
             found.append("".join(record.topic for record in topics.records))
@@ -217,7 +219,8 @@ def test_timestamp_polling_works_through_the_generic_dialect(postgresql: Target,
 
 def test_the_present_as_the_initial_time_is_stored(postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE t (id int, at timestamptz DEFAULT now()); INSERT INTO t VALUES (1)")
-    topics, settings = MemoryTopics(), BY_TIME | {"timestamp.initial": "-1"}
+    topics = MemoryTopics()
+    settings = BY_TIME | {"timestamp.initial": "-1"}
     topics.run(source(postgresql, settings))
     postgresql.sql("INSERT INTO t VALUES (2)")
     topics.run(source(postgresql, settings))

@@ -145,7 +145,8 @@ def encode_rest(record):
 
 
 def test_a_message_with_a_masked_copy_of_another_field_counts_as_kept() -> None:
-    line, drop = f"{STRUCTLOG} user=ann", ("DropFields", {"fields": "user"})
+    line = f"{STRUCTLOG} user=ann"
+    drop = ("DropFields", {"fields": "user"})
     assert published(line, drop, ("AddFields", {"fields.a": "b"}))["to"] == "[REDACTED]@example.com"
     assert "to" not in published(line, drop, DROP)
 

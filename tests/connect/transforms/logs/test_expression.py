@@ -116,7 +116,8 @@ def test_attributes_are_only_fields() -> None:
 
 
 def test_any_text_is_rejected_or_works_for_any_value() -> None:
-    random, compiled = Random(2), 0
+    random = Random(2)
+    compiled = 0
     operands = [
         "a",
         "b",
@@ -201,7 +202,8 @@ def test_a_flattened_object_is_a_field(condition: str) -> None:
 
 @pytest.mark.parametrize("start", ["2026-01-01", "2026-01-01T00:00:00Z", "2026-01-01 01:00:00+01:00"])
 def test_a_time_in_milliseconds_is_compared_with_one_in_text(start: str) -> None:
-    before, after = {"timestamp": 1_767_225_599_999}, {"timestamp": 1_767_225_600_000}
+    before = {"timestamp": 1_767_225_599_999}
+    after = {"timestamp": 1_767_225_600_000}
     assert as_batch(chain_of("Keep", {"condition": f"timestamp >= '{start}'"}), [before, after]) == [after]
 
 

@@ -68,7 +68,8 @@ def test_field_transforms_change_values_and_schemas_alike(
 
 
 def test_a_renamed_field_keeps_its_type_and_replaces_nothing() -> None:
-    chain, small = chain_of("RenameFields", {"renames": "a:b"}), Schema("int8")
+    chain = chain_of("RenameFields", {"renames": "a:b"})
+    small = Schema("int8")
     result = chain.apply(
         [Record("t", {"a": 1}, value_schema=Schema("struct", fields={"a": small})), Record("t", {"a": 1, "b": 2})]
     )
@@ -100,7 +101,8 @@ def test_field_transforms_run_in_sources_and_sinks(rig: ConnectRig, monkeypatch:
     [("ReplaceField$Value", {"exclude": "c", "renames": "a:x,b:d"}), ("MaskField$Value", {"fields": "a"})],
 )
 def test_the_shortcuts_of_kafkas_transforms_and_the_converter_change_nothing(kind: str, own: dict[str, str]) -> None:
-    random, converter = Random(4), JsonConverter({"schemas.enable": "false"})
+    random = Random(4)
+    converter = JsonConverter({"schemas.enable": "false"})
     for _ in range(100):
         choices = random.choice([["s"], ["s", 1, None], ["s", math.nan]])
         values = [{name: random.choice(choices) for name in random.sample("abcd", 3)} for _ in range(3)]
@@ -130,7 +132,9 @@ def test_json_that_a_source_wrote_is_redacted() -> None:
 
 
 def test_steps_on_the_columns_of_json_equal_those_on_records() -> None:
-    random, on_columns, rounds = Random(5), 0, amount("column_rounds", test=60, prove=9000)
+    random = Random(5)
+    on_columns = 0
+    rounds = amount("column_rounds", test=60, prove=9000)
     steps = {
         "mask": {"type": "MaskField$Value", "fields": "a"},
         "trim": {"type": "ReplaceField$Value", "exclude": "c", "renames": "b:a,d:x"},

@@ -184,7 +184,8 @@ def sources_and_formats() -> Iterator[Any]:
 @pytest.mark.slow
 @pytest.mark.parametrize(("source", "format_name"), list(sources_and_formats()))
 def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str, tmp_path: Path) -> None:
-    random, form = Random(f"{source.__name__} {format_name}"), FORMATS[format_name]
+    random = Random(f"{source.__name__} {format_name}")
+    form = FORMATS[format_name]
     words = [(word(random), word(random), word(random)) for _ in range(LINES)]
     lines = [form.line(head + random.choice(form.odd) + tail, kept, random) for head, tail, kept in words]
     values = source(lines, form.settings, tmp_path)
@@ -204,7 +205,8 @@ def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str,
 
 @pytest.mark.slow
 def test_the_shortcuts_miss_no_copy_in_batches_that_have_few() -> None:
-    random, masked = Random(7), 0
+    random = Random(7)
+    masked = 0
     steps = [
         ("MaskField$Value", {"fields": "a"}),
         ("MaskField$Value", {"fields": "a", "replacement": "hidden"}),

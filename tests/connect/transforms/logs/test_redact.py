@@ -21,7 +21,9 @@ from moldau.connect.transforms.logs.redact import _Mask
 from moldau.connect.transforms.logs.redactor import Redactor
 from tests.support.apps.log_transforms import any_value, as_batch, chain_of, chain_of_steps, one_by_one
 
-CARD, MAIL, X = "4111111111111111", "ann@example.com", "[REDACTED]"
+CARD = "4111111111111111"
+MAIL = "ann@example.com"
+X = "[REDACTED]"
 HASHED = {"mode": "hash", "hash.secret": "sixteen characters"}
 # What is between « and » must go, and nothing else.
 FOUND = {

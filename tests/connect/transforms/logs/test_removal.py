@@ -169,7 +169,8 @@ def test_a_duplicate_stays_after_a_drop_with_a_warning_but_not_after_a_mask(capl
 )
 def test_a_log_source_s_key_is_masked_with_its_field(kind: str, own: dict[str, str], key: str, caplog: Any) -> None:
     values = [log("a", sender="10.1.2.3")] * 2
-    fast, simple = chain_of(kind, own), chain_of(kind, own)
+    fast = chain_of(kind, own)
+    simple = chain_of(kind, own)
     assert fast.apply_same_key(SameKeyRecords("t", "10.1.2.3", values))[0].key == key
     assert [record.key for record in simple.apply([Record("t", v, "10.1.2.3") for v in values]).records] == [key] * 2
     assert fast.counts == simple.counts
@@ -180,10 +181,8 @@ def test_a_log_source_s_key_is_masked_with_its_field(kind: str, own: dict[str, s
 @pytest.mark.parametrize(("kind", "setting"), [*REMOVALS, ("Redact", "fields")])
 def test_the_setting_copies_decides_for_other_records(kind: str, setting: str) -> None:
     own = {setting: "to"}
-    row, line = (
-        {"message": "hi ann@example.com", "to": "ann@example.com"},
-        log("hi ann@example.com", to="ann@example.com"),
-    )
+    row = {"message": "hi ann@example.com", "to": "ann@example.com"}
+    line = log("hi ann@example.com", to="ann@example.com")
     assert one_by_one(chain_of(kind, own), [row])[0]["message"] == row["message"]
     assert one_by_one(chain_of(kind, own | {"copies": "mask"}), [row])[0]["message"] == f"hi {X}"
     assert one_by_one(chain_of(kind, own | {"copies": "keep"}), [line])[0]["message"] == line["message"]

@@ -35,7 +35,8 @@ STEPS = [
 
 def line_of(parser: str, before: int, secret: int, after: int, random: Random) -> str:
     """The secret is words with ZZ, and each other word is `kept`."""
-    head, tail = "kept " * before, "kept " * after
+    head = "kept " * before
+    tail = "kept " * after
     planted = "".join(f"ZZ{random.choice([' ', ',', '/', ' ] ', ' } '])}" for _ in range(secret))
     if parser == "csv":
         return f'{head},"{planted}",{tail}'
@@ -227,7 +228,8 @@ def test_all_pieces_of_a_line_above_the_limit_take_the_route_of_the_first(tmp_pa
     (tmp_path / "a").write_text(long_lines("text", 20_000))
     settings = {"file": str(tmp_path / "a"), "topic": "t", "parser": "auto", "line.max.bytes": str(MOST)}
     route = settings_of("Route", {"topic": "{severity}", "copy": "true"})
-    conversion, words = conversion_of({"connector.class": "FileStreamSource", **settings, **route}), Counter[str]()
+    conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **route})
+    words = Counter[str]()
     for batch in batches_of(FileSource("s", settings)):
         for record in conversion.convert(batch)[0]:
             words[record.topic] += json.loads(record.value)["message"].count("x")

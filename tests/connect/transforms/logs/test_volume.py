@@ -95,7 +95,8 @@ def test_throttle_passes_records_without_a_time_and_can_divert() -> None:
 def test_a_batch_of_any_values_equals_its_records(kind: str, own: dict[str, str]) -> None:
     random = Random(kind)
     values = [any_value(random) for _ in range(300)]
-    fast, plain = chain_of(kind, own), chain_of(kind, own)
+    fast = chain_of(kind, own)
+    plain = chain_of(kind, own)
     kept = as_batch(fast, values)
     assert kept == one_by_one(plain, values)
     assert fast.counts == plain.counts

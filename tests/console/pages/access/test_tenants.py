@@ -93,7 +93,8 @@ def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
 
 def test_only_operators_see_what_the_operators_platform_has_observed(site, tmp_path, monkeypatch):
     monkeypatch.setenv(STATUS_DIR, str(tmp_path))
-    errors, health = (PipelineError("no mail for ann"),), PartHealth(Health.BLOCKED, 0, "it hangs")
+    errors = (PipelineError("no mail for ann"),)
+    health = PartHealth(Health.BLOCKED, 0, "it hangs")
     service = PipelineNode(NodeKind.SERVICE, "services.payroll", errors=errors, health=health)
     site.add_user("guest")
     site.add_user("watcher")

@@ -26,7 +26,8 @@ from tests.support.stored_topics import Sent, Topics
 pytestmark = pytest.mark.slow
 
 FIELDS = ["email", "address.email", "**.type"]
-ROW, RENAMED = {"email": "s3cret", "note": "harmless"}, {"mail": "s3cret", "note": "harmless"}
+ROW = {"email": "s3cret", "note": "harmless"}
+RENAMED = {"mail": "s3cret", "note": "harmless"}
 
 
 def avro(field: str, *aliases: str, name: str = "Row") -> dict:
@@ -71,7 +72,8 @@ def web(topics, registry, tmp_path_factory):
 
 
 def topic_with(topics: Topics, registry: Api, versions: list, value: dict) -> str:
-    topic, data = topics.new(), json.dumps(value).encode()
+    topic = topics.new()
+    data = json.dumps(value).encode()
     for schema in versions:
         kind, text = ("PROTOBUF", schema) if isinstance(schema, str) else ("AVRO", json.dumps(schema))
         data = prefix(registry.register(f"{topic}-value", text, schemaType=kind))

@@ -109,7 +109,8 @@ def test_masked_records_cannot_be_sent_again(masked: Web) -> None:
 @pytest.mark.slow
 def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "exact", "partitions": "1"})
-    connection, text = Connection.build(f"127.0.0.1:{broker.port}", ""), "a\u00a0b\r\nc\u200b"
+    connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+    text = "a\u00a0b\r\nc\u200b"
     produce_form.send(connection, "exact", b"=1", text.encode(), [("h", b"1"), ("h", b"\xff"), ("n", None)])
     produce_form.send(connection, "exact", None, b"x" * 200_000 + b"end", [])
     table = web.get("/topics/exact/export?format=csv&from=oldest&limit=1").source

@@ -19,7 +19,8 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.external
 
-NAME, TEXT = 'a "b".c', "<img src=x onerror=alert(1)> \\ \n"
+NAME = 'a "b".c'
+TEXT = "<img src=x onerror=alert(1)> \\ \n"
 
 
 def order(number: int) -> dict[str, object]:
@@ -49,7 +50,8 @@ def user(url: str, chromium: Chromium, request: pytest.FixtureRequest) -> Iterat
 
 
 def test_values_become_filters_and_fields_become_columns(user: Visitor) -> None:
-    page, rows = user.page, user.page.locator("tr.record")
+    page = user.page
+    rows = user.page.locator("tr.record")
     user.open("topics/clicked")
     user.press(rows.first.get_by_role("link"))
     page.locator(".json").focus()
@@ -110,7 +112,8 @@ def test_a_format_is_kept_from_the_list_to_the_record_and_in_a_live_tail(user: V
 
 
 def test_an_example_is_produced_and_an_incompatibility_explained(user: Visitor, around: Surroundings) -> None:
-    page, topic = user.page, f"examples-{user.suffix}"
+    page = user.page
+    topic = f"examples-{user.suffix}"
     make_topic(around.bootstrap, topic, 1)
     user.open(f"topics/{topic}/produce")
     form = page.locator("main form.panel").last

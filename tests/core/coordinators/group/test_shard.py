@@ -19,7 +19,8 @@ from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from tests.support.coordinators.classic_groups import GROUP, Asked, Groups
 
-OLD_ID, NEW_ID = b"1" * 16, b"2" * 16
+OLD_ID = b"1" * 16
+NEW_ID = b"2" * 16
 
 
 # Committing
@@ -317,6 +318,7 @@ def test_a_waiting_join_survives_a_commit_that_the_log_rejects() -> None:
     groups = Groups()
     first, _ = groups.stable(2)
     waiting = groups.join(first, protocols=(("range", b"other"),))
-    groups.log.stalled, groups.log.refuses = True, ErrorCode.NOT_ENOUGH_REPLICAS
+    groups.log.stalled = True
+    groups.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
     assert groups.commit(7, group="other").error is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert waiting.waits

@@ -43,7 +43,8 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     original = CoordinatorRuntime._apply_result
 
     def carry_out(self, slot, decision, now):  # type: ignore[no-untyped-def]
-        replies, decision.replies = decision.replies, []
+        replies = decision.replies
+        decision.replies = []
         original(self, slot, decision, now)
         if slot.shard is not None:
             for waiter, answer in replies:

@@ -16,7 +16,8 @@ def acquire(records, log, demand, now_ms=0):
     first = records.next_offset()
     if first is None or first > log[-1].last:
         return {}
-    last, batches = records.last_wanted(demand.max_records), []
+    last = records.last_wanted(demand.max_records)
+    batches = []
     for batch in log:
         if batch.last >= first and (not batches or batches[-1].last < last):
             batches.append(batch)
@@ -41,10 +42,12 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
         dead_letter_topic="d",
         share_retry_backoff_ms=seed % 2 * 10,
     )
-    records, stored = InFlightRecords(settings, 0), []
+    records = InFlightRecords(settings, 0)
+    stored = []
     locks, finished = {}, set()
     for now_ms in range(5000):
-        member, step = dice.choice("abc"), dice.random()
+        member = dice.choice("abc")
+        step = dice.random()
         if now_ms >= records.next_expiry_ms:
             records.expire(now_ms)
         locks = {offset: lock for offset, lock in locks.items() if lock[1] > now_ms}
@@ -72,7 +75,8 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
             records.archive(records.failed())
         merge(stored, records.take_changes(), records.start_offset)
         if step >= 0.98:  # another leader takes over
-            records, locks = InFlightRecords(settings, records.start_offset, stored), {}
+            records = InFlightRecords(settings, records.start_offset, stored)
+            locks = {}
         assert records.counts[ACQUIRED] == sum(lock[1] > now_ms for lock in locks.values())
         assert sum(records.counts) == records.end_offset - records.start_offset
         if records.start_offset > log[-1].last:
@@ -83,7 +87,8 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
 
 @pytest.mark.parametrize("seed", seed_range("in_flight_seeds", test=15, prove=1000))
 def test_the_fast_paths_equal_the_general_ones(seed):
-    dice, log = random.Random(seed), [LogBatch(0, 0)]
+    dice = random.Random(seed)
+    log = [LogBatch(0, 0)]
     for _ in range(60):
         first = log[-1].last + dice.choice([1, 1, 1, 1, 5])
         kinds = {"is_aborted": dice.random() < 0.1, "is_empty": dice.random() < 0.1}
@@ -110,7 +115,8 @@ def test_the_fast_paths_equal_the_general_ones(seed):
 
 
 def test_the_end_of_a_session_releases_only_its_own_records():
-    records, log = InFlightRecords(GroupSettings(), 0), [LogBatch(0, 0), LogBatch(1, 1)]
+    records = InFlightRecords(GroupSettings(), 0)
+    log = [LogBatch(0, 0), LogBatch(1, 1)]
     assert [acquire(records, log, Demand(member, 1, 1, False)) for member in "ab"] == [{0: 1}, {1: 1}]
     records.release_all("a", 0)
     assert acquire(records, log, Demand("c", 9, 9, False)) == {0: 2}
@@ -118,7 +124,9 @@ def test_the_end_of_a_session_releases_only_its_own_records():
 
 
 def test_a_record_that_crashes_its_worker_fails_alone():
-    records, log, accepted = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0), [LogBatch(0, 63)], []
+    records = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0)
+    log = [LogBatch(0, 63)]
+    accepted = []
     while got := acquire(records, log, Demand("worker", 500, 500, False)):
         if 21 in got:
             records.release_all("worker", 0)
@@ -132,7 +140,9 @@ def test_a_record_that_crashes_its_worker_fails_alone():
 @pytest.mark.parametrize("cause", ["release", "end of session", "expiry"])
 def test_the_backoff_doubles_up_to_its_maximum(cause):
     records = InFlightRecords(GroupSettings(share_retry_backoff_ms=100, share_retry_backoff_max_ms=500), 0)
-    log, demand, now_ms = [LogBatch(0, 0)], Demand("a", 1, 1, False), 0
+    log = [LogBatch(0, 0)]
+    demand = Demand("a", 1, 1, False)
+    now_ms = 0
     assert acquire(records, log, demand) == {0: 1}
     for delivery, backoff_ms in enumerate((100, 200, 400, 500), 1):
         if cause == "release":
@@ -176,10 +186,13 @@ def test_one_invalid_acknowledgement_rejects_all_of_the_partition():
 
 @pytest.mark.parametrize("seed", range(30))
 def test_stored_ranges_keep_the_furthest_state_of_each_offset(seed):
-    dice, ranges, model = random.Random(seed), [], {}
+    dice = random.Random(seed)
+    ranges = []
+    model = {}
     for start in range(30):
         first = dice.randrange(60)
-        state, count = dice.choice([AVAILABLE, ACKNOWLEDGED, ARCHIVED]), dice.randint(1, 3)
+        state = dice.choice([AVAILABLE, ACKNOWLEDGED, ARCHIVED])
+        count = dice.randint(1, 3)
         change = OffsetRange(first, first + dice.randrange(12), state, count)
         merge(ranges, [change], start)
         for offset in range(first, change.last_offset + 1):

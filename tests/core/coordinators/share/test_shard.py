@@ -10,7 +10,8 @@ KEY = SharePartitionKey("g", b"t" * 16, 0)
 
 
 def test_an_initialization_neither_erases_nor_inherits_the_progress_of_its_epoch():
-    shard, request = ShareShard(100), initialize.PartitionData(0, 2, UNSET)
+    shard = ShareShard(100)
+    request = initialize.PartitionData(0, 2, UNSET)
     shard.replay(shard.initialize(KEY, request, 0))
     assert shard.initialize(KEY, request, 0) is None
     shard.replay(shard.write(KEY, write.PartitionData(0, 2, 0, 5, 0, []), 0))

@@ -187,14 +187,16 @@ def test_an_end_is_noted_once_the_log_takes_it() -> None:
     """Else the shard would be loaded, and each partition get the marker, at every tick while the log is stalled."""
     rig, me = between_two(commit=True)
     next_one = rig.coordinator.add("pay", me, frozenset({P}), 1)
-    rig.log.stalled, rig.log.refuses = True, ErrorCode.NOT_ENOUGH_REPLICAS
+    rig.log.stalled = True
+    rig.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
     rig.write_markers()
     for _ in range(3):
         rig.clock.advance(100)
         rig.coordinator.tick(rig.clock.monotonic_ms())
         rig.write_markers()
     assert len(rig.written) == 1
-    rig.log.stalled, rig.log.refuses = False, None
+    rig.log.stalled = False
+    rig.log.refuses = None
     rig.coordinator.tick(rig.clock.monotonic_ms())
     assert value(next_one) is ErrorCode.NONE
     assert rig.coordinator.pending_marker_count == 0
@@ -204,11 +206,13 @@ def test_rejected_appends_do_not_reload_the_shard() -> None:
     rig = Transactions()
     me = value(rig.coordinator.init("pay", NOBODY, 1000))
     (shard,) = rig.coordinator._runtime.loaded()
-    rig.log.stalled, rig.log.refuses = True, ErrorCode.NOT_ENOUGH_REPLICAS
+    rig.log.stalled = True
+    rig.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
     assert value(rig.coordinator.init("other", NOBODY, 1000)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert value(rig.coordinator.add("pay", me, frozenset({P}), TV2)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
     assert value(rig.coordinator.end("pay", me, commit=False, version=TV2)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
-    rig.log.stalled, rig.log.refuses = False, None
+    rig.log.stalled = False
+    rig.log.refuses = None
     assert rig.coordinator._runtime.loaded() == [shard]
     assert value(rig.coordinator.describe("pay")).state.shown == "Empty"
     assert value(rig.coordinator.add("pay", me, frozenset({P}), TV2)) is ErrorCode.NONE

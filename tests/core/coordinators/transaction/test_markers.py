@@ -32,7 +32,8 @@ class Rig:
 
     def answer(self, *errors: ErrorCode) -> list[TopicPartition]:
         """Answer what was asked since the last time, in order; returns where."""
-        asked, self.asked = self.asked, []
+        asked = self.asked
+        self.asked = []
         for (_, _, pending), error in zip(asked, errors, strict=True):
             pending.complete(error)
         return [where for where, _, _ in asked]
@@ -94,7 +95,8 @@ def test_a_repeated_end_sends_no_second_marker() -> None:
 def test_a_newer_end_replaces_the_pending_one() -> None:
     rig = Rig()
     rig.markers.send(END)
-    last, rig.asked = rig.asked, []
+    last = rig.asked
+    rig.asked = []
     following = END._replace(epoch=2)
     rig.markers.send(following)
     for _, _, pending in last:

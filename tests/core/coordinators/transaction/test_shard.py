@@ -33,7 +33,8 @@ from tests.support.coordinators.memory_shard_log import MemoryShardLog
 from tests.support.manual_clock import ManualClock
 from tests.support.scale import seed_range
 
-P0, P1 = frozenset({("orders", 0)}), frozenset({("orders", 1)})
+P0 = frozenset({("orders", 0)})
+P1 = frozenset({("orders", 1)})
 NOBODY = ProducerIdAndEpoch()
 WEEK = 7 * 24 * 3_600_000
 
@@ -96,7 +97,8 @@ class Rig:
         ).value
 
     def write_markers(self) -> list[PreparedTransaction]:
-        due, self.due = self.due, []
+        due = self.due
+        self.due = []
         for each in due:
             completed = partial(_completed, each)
             assert self.runtime.run(0, completed) is ErrorCode.NONE
@@ -280,7 +282,9 @@ def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
     callers = [NOBODY]
     told: dict[tuple[int, int], bool] = {}  # producer and epoch of markers of TV2, which are unique, to their outcome
     for _ in range(60):
-        action, caller, version = dice.randrange(9), dice.choice(callers[-3:]), TV2
+        action = dice.randrange(9)
+        caller = dice.choice(callers[-3:])
+        version = TV2
         if action <= 1:
             answer = rig.init(caller)
         elif action <= 3:

@@ -235,7 +235,9 @@ class Walk:
 
     def step(self) -> None:
         self.now += 1
-        old, caller, version = self.known, self.dice.choice(self.past[-4:]), self.dice.choice((1, TV2))
+        old = self.known
+        caller = self.dice.choice(self.past[-4:])
+        version = self.dice.choice((1, TV2))
         self.next_id += 1
         action = self.dice.randrange(5)
         if action == 0:
@@ -289,7 +291,8 @@ def test_invariants_hold_on_random_request_sequences(seed: int) -> None:
 
 
 def test_a_producer_fenced_in_the_last_epoch_gets_a_fresh_id() -> None:
-    open_, late = begun(TV2, LAST_EPOCH), ProducerIdAndEpoch(7, LAST_EPOCH)
+    open_ = begun(TV2, LAST_EPOCH)
+    late = ProducerIdAndEpoch(7, LAST_EPOCH)
     assert state_machine.needs_id(open_, NOBODY)
     assert state_machine.needs_id(open_, late)
     assert not state_machine.needs_id(open_, ProducerIdAndEpoch(8, 0)), "it is refused"

@@ -37,7 +37,8 @@ def active(made: Compactor, topic: str = "orders") -> int:
 def test_a_log_is_compacted_and_the_rest_of_it_is_as_it_was() -> None:
     made = Compactor()
     before = made.fill()
-    log, end = made.log(), made.log().end_offset
+    log = made.log()
+    end = made.log().end_offset
     size = log.size
     made.run()
     assert made.records() == newest(before, active(made))

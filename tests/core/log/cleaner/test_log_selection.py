@@ -93,7 +93,8 @@ def test_records_that_waited_too_long_make_a_log_due() -> None:
 
 def test_the_dirtiest_log_is_selected_first() -> None:
     rig = LogRig()
-    one, two = log_of(rig), rig.log("other", config=COMPACTED)
+    one = log_of(rig)
+    two = rig.log("other", config=COMPACTED)
 
     def found(log: PartitionLog, clean: int, dirty: int, *, overdue: bool = False) -> LogToClean:
         return LogToClean(rig.directory, log, DirtyRange(0, 5, clean, dirty, overdue))

@@ -77,7 +77,8 @@ class EventTopic(Compactor):
         return [record.offset for record in self.records()]
 
     def check(self) -> None:
-        heads, log = index_of(self.model), self.log()
+        heads = index_of(self.model)
+        log = self.log()
         deleted = {key.decode(): offset for key, (version, offset) in heads.items() if version == DELETED_VERSION}
         keys = {offset: key for batch in self.model for offset, (key, _) in enumerate(batch.claims, batch.offset)}
         assert self.offsets() == [at for at in range(log.end_offset) if at >= deleted.get(keys.get(at, ""), 0)]
@@ -106,7 +107,8 @@ class EventTopic(Compactor):
 def test_random_histories_keep_exactly_the_markers_and_the_other_streams(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 10)
     for seed in seed_range("stream_removal_seeds", test=4, prove=300):
-        random, topic = Random(seed), EventTopic(replace(EVENTS, durability=PAGE_CACHE) if seed % 2 else EVENTS)
+        random = Random(seed)
+        topic = EventTopic(replace(EVENTS, durability=PAGE_CACHE) if seed % 2 else EVENTS)
         topic.configure(dedupe_buffer_size=random.choice([300, 1 << 20]))
         for step in range(80):
             keys = [f"{random.choice('sssssS')}{step // 5 + random.randrange(6)}" for _ in range(random.randint(1, 3))]

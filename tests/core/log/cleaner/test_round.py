@@ -83,7 +83,8 @@ def expected(records: list[Record], latest: int, *, tombstones: bool = True) -> 
 @given(BATCHES)
 def test_the_newest_record_of_each_key_stays_as_it_was(batches: list[Batch]) -> None:
     rig = rig_of(batches)
-    before, ends = rig.records(), {b.producer_id: b for b in rig.batches()}
+    before = rig.records()
+    ends = {b.producer_id: b for b in rig.batches()}
     done = rig.clean()
     assert rig.records() == expected(before, rig.end)
     assert (done.records_read, done.records_kept) == (len(before), len(rig.records()))
@@ -154,11 +155,13 @@ def test_several_rounds_when_the_map_is_full(keys: int, batch_size: int, seed: i
         MemoryFiles(), [stored[: len(stored) // 2], stored[len(stored) // 2 :]] if len(stored) > 1 else [stored]
     )
     before = rig.records()
-    first_dirty, rounds = 0, 0
+    first_dirty = 0
+    rounds = 0
     while first_dirty < rig.end:
         done = rig.clean(first_dirty=first_dirty, map_bytes=TINY_MAP, map_load=0.05)
         assert done.end_offset > first_dirty
-        first_dirty, rounds = done.end_offset, rounds + 1
+        first_dirty = done.end_offset
+        rounds = rounds + 1
     assert rig.records() == expected(before, rig.end)
     assert rounds > 1 or len({key for key, _ in pairs}) <= 51
 
@@ -307,7 +310,9 @@ def test_transactions_that_overlap_everywhere_hold_up_only_the_last_segment() ->
     """Producers 1 and 2 take turns, so that one is within a transaction wherever a segment ends; each third aborts."""
     rig = CleaningRig(MemoryFiles(), [])
     for number in range(10):
-        start, producer, before = 4 * number, 1 + number % 2, 1 + (number + 1) % 2
+        start = 4 * number
+        producer = 1 + number % 2
+        before = 1 + (number + 1) % 2
         aborts = number % 3 == 0
         first = marker(start, ABORT if aborts else COMMIT, before) if number else batch_of(0, [(b"z", b"")])
         rest = [

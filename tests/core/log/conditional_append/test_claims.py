@@ -97,9 +97,11 @@ def test_the_usual_headers_are_read_like_any_others() -> None:
         except (CorruptData, IndexError):
             return None
 
-    random, records = Random(1), list[bytes]()
+    random = Random(1)
+    records = list[bytes]()
     for _ in range(3000):
-        type, id = "t" * random.choice([0, 5, 63, 64]), random.choice("i\n") * random.choice([1, 32, 36, 37])
+        type = "t" * random.choice([0, 5, 63, 64])
+        id = random.choice("i\n") * random.choice([1, 32, 36, 37])
         version = random.choice([0, 9, 10**17, 10**18])
         record = bytearray(encode_append("key", version, [(type, b"{}", b"")], id, 0)[61:])
         if random.random() < 0.8:

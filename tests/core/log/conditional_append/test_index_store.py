@@ -72,7 +72,8 @@ class Leader:
 
     def check(self) -> None:
         for offset in range(self.log.start_offset, self.log.end_offset):
-            key, version = str(offset % 3).encode(), offset // 3 + 1
+            key = str(offset % 3).encode()
+            version = offset // 3 + 1
             found = self.appends.locate(key, after=version - 1, limit=1, id=f"id-{offset}".encode())
             assert isinstance(found, StreamLocation)
             assert (found.ranges, found.found) == ([(version, version, offset)], (version, offset))
@@ -184,7 +185,8 @@ def test_a_load_is_repeated_after_a_lack_of_descriptors() -> None:
     appends = ConditionalLog(log, 1, leader.rig.chores.submit)
     assert isinstance(appends.locate(b"0", limit=0), Refusal)
     leader.rig.settle()
-    leader.log, leader.appends = log, appends
+    leader.log = log
+    leader.appends = appends
     leader.check()
 
 
@@ -200,7 +202,9 @@ def test_a_follower_goes_on_after_a_lack_of_descriptors() -> None:
 
 
 def test_a_merge_that_does_not_fit_pauses_by_its_size_and_delays_no_flush(monkeypatch: pytest.MonkeyPatch) -> None:
-    leader, merge, attempts = Leader(), RunWriter.merge, list[int]()
+    leader = Leader()
+    merge = RunWriter.merge
+    attempts = list[int]()
 
     def merge_unless_oldest(writer: RunWriter, runs: Sequence[Run]) -> Task:
         if runs[0].scope.begin == 0:
@@ -272,7 +276,8 @@ def test_a_rebuild_waits_for_the_disk() -> None:
 
 def test_many_partitions_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 1 << 20)
-    rig, memory = LogRig(defaults=CONFIG), IndexMemory(2 * 100 * ENTRY_MEMORY)
+    rig = LogRig(defaults=CONFIG)
+    memory = IndexMemory(2 * 100 * ENTRY_MEMORY)
     logs = [ConditionalLog(rig.log(f"t{number}"), 1, rig.chores.submit, memory=memory) for number in range(10)]
     for appends in logs:
         for key in range(30):

@@ -51,12 +51,15 @@ def opened(files: MemoryFiles, path: str) -> Run:
 
 @pytest.mark.parametrize("seed", seed_range("run_file_seeds", test=1, prove=30))
 def test_merged_runs_find_what_a_list_finds(seed: int) -> None:
-    dice, files = random.Random(seed), disk()
+    dice = random.Random(seed)
+    files = disk()
     names = [dice.randbytes(16) for _ in range(1500)]
     model: dict[bytes, list[bytes]] = {name: [] for name in names}
-    runs, offset = [], 0
+    runs = []
+    offset = 0
     for size in (9000, 0, 4096, dice.randint(1, 300)):
-        table, begin = Memtable(), offset
+        table = Memtable()
+        begin = offset
         for offset in range(begin, begin + size):
             name = names[0] if dice.random() < 0.4 else dice.choice(names)  # one stream spans sections
             model[name].append(ENTRY.pack(name, offset, 2 * len(model[name]) + 2, 2))
@@ -74,7 +77,8 @@ def test_merged_runs_find_what_a_list_finds(seed: int) -> None:
     assert all(run.newest(name) == (entries[-1] if entries else None) for name, entries in model.items())
     assert not any(run.newest(name) for name in (bytes(16), b"\xff" * 16, *(dice.randbytes(16) for _ in range(500))))
     for name in [names[0]] * 10 + names[1:50]:
-        lowest, after = dice.randint(floor, offset // 2), dice.randint(0, 2 * len(model[name]))
+        lowest = dice.randint(floor, offset // 2)
+        after = dice.randint(0, 2 * len(model[name]))
         expected = (each for each in map(range_of, model[name]) if each.offset >= lowest and each.last > after)
         assert list(islice(run.ranges(name, lowest, after), 300)) == list(islice(expected, 300))
 
@@ -86,7 +90,8 @@ def test_a_name_inside_another_entry_is_no_match() -> None:
 
 
 def sample() -> bytes:
-    files, index = disk(), VersionIndex(salt=TOPIC_ID)
+    files = disk()
+    index = VersionIndex(salt=TOPIC_ID)
     index.take([VersionClaim(b"a", 1, b"x"), VersionClaim(b"a", 2, b"x")], 0)
     writer = RunWriter(files, "/d", SCOPE)
     return files.read_file(written(files, writer, writer.flush(index.table)).path)
@@ -94,7 +99,8 @@ def sample() -> bytes:
 
 def test_the_format_is_unchanged() -> None:
     assert sample() == SAMPLE
-    files, index = disk(), VersionIndex(salt=TOPIC_ID)
+    files = disk()
+    index = VersionIndex(salt=TOPIC_ID)
     files.write_file("/d/run", SAMPLE)
     index.older = [run := opened(files, "/d/run")]
     assert (run.scope, len(index)) == (SCOPE, 1)

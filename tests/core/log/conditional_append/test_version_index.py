@@ -89,7 +89,8 @@ def test_a_trimmed_key_keeps_its_version_unless_it_is_a_receipt() -> None:
 
 
 def test_a_deletion_marker_follows_any_version_and_nothing_follows_it() -> None:
-    index, marker = VersionIndex(), claim("a", DELETED_VERSION)
+    index = VersionIndex()
+    marker = claim("a", DELETED_VERSION)
     assert index.check_claims([marker]) is None
     index.take([claim("a", 1, "x")], 0)
     assert text(index.check_claims([marker._replace(checks=((b"a", 2),))])).endswith("actual=1 check=0")

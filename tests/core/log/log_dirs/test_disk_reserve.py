@@ -54,7 +54,8 @@ def rig() -> LogRig:
 
 def test_a_full_disk_takes_metadata_only(rig: LogRig, caplog: pytest.LogCaptureFixture) -> None:
     filled(rig.disk)
-    log, metadata = rig.log(), rig.log(METADATA_TOPIC)
+    log = rig.log()
+    metadata = rig.log(METADATA_TOPIC)
     append(log, [b"v" * 500])
     with caplog.at_level(logging.WARNING):
         rig.settle()

@@ -17,7 +17,9 @@ from tests.support.manual_clock import ManualClock
 
 
 def test_each_file_is_deleted_at_its_deadline(caplog: pytest.LogCaptureFixture) -> None:
-    files, clock, worker = MemoryFiles(), ManualClock(), ManualWorker()
+    files = MemoryFiles()
+    clock = ManualClock()
+    worker = ManualWorker()
     removals = FileDeleter(files, clock, worker)
     for name in ("/d/tree/inner", "/d/gone"):
         files.make_directory(name)

@@ -58,7 +58,9 @@ def names(pair: TwoDirectories) -> list[str]:
 
 def test_a_moved_log_keeps_its_records_and_accepts_appends(pair: TwoDirectories) -> None:
     log = fill(pair)
-    heard, before, epochs = Heard(log), stored(log), list(log.leader_epochs.entries)
+    heard = Heard(log)
+    before = stored(log)
+    epochs = list(log.leader_epochs.entries)
     pair.move()
     pair.settle()
     assert (home(pair), log.directory, pair.moved) == ("/b", "/b/orders-0", [("orders", "/b")])
@@ -111,7 +113,8 @@ def test_readers_and_writers_go_on_meanwhile(pair: TwoDirectories, monkeypatch: 
     monkeypatch.setattr(replica_moves, "LAST_BYTES", 200)
     log = fill(pair)
     pair.move()
-    count, lags = 10, []
+    count = 10
+    lags = []
     piece = log.read(0, 1 << 20, upto=log.written_offset, at_least_one=True)
     while home(pair) == "/a":
         pair.turn()

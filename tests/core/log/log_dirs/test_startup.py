@@ -75,7 +75,9 @@ def test_a_directory_can_be_locked_by_one_process_at_a_time() -> None:
 
 def test_checkpoint_entries_of_missing_partitions_are_pruned() -> None:
     files = FaultyFiles(MemoryFiles())
-    here, gone, empty = ("orders", 0), ("orders", 1), ("orders", 2)
+    here = ("orders", 0)
+    gone = ("orders", 1)
+    empty = ("orders", 2)
     files.write_file("/points", encode_offsets({here: 7, empty: 0}))
     files.fail("write_file", OSError(errno.EIO, "nothing has to be written"))
     assert prune_checkpoint(files, "", "points", {here}) == {here: 7}

@@ -22,7 +22,8 @@ def test_a_damaged_transaction_index_is_noticed_and_rebuilt(tmp_path: Path) -> N
             producer.flush(60)
             (producer.abort_transaction if is_aborted else producer.commit_transaction)(60)
         del producer
-    files, segment = OsFiles(), tmp_path / "orders-0" / f"{0:020}.log"
+    files = OsFiles()
+    segment = tmp_path / "orders-0" / f"{0:020}.log"
     index = segment.with_suffix(".txnindex")
     intact = index.read_bytes()
     assert not verify_partition(str(segment.parent), files).problems

@@ -43,7 +43,9 @@ def written(rig: LogRig, jump: int, *, has_snapshot: bool) -> PartitionLog:
 @pytest.mark.parametrize(("jump", "expected"), [(HISTORY_GAP - 1, [OLD, OPEN, NEW]), (HISTORY_GAP, [OPEN, NEW])])
 def test_leader_follower_upload_and_recovery_agree(jump: int, expected: list[int], has_snapshot: bool) -> None:
     rig = LogRig()
-    leader, follower, uploaded = written(rig, jump, has_snapshot=has_snapshot), LogRig().log(), ProducerStateManager()
+    leader = written(rig, jump, has_snapshot=has_snapshot)
+    follower = LogRig().log()
+    uploaded = ProducerStateManager()
     append_replicated(follower, b"".join(stored(leader)), EPOCH + jump)
     uploaded.load_snapshot(producer_snapshot(rig.files, source_of(leader, "segment", (0, 4), 1024)))
     rig.crash()

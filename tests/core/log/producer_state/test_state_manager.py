@@ -297,7 +297,8 @@ def test_roll_back_restores_the_transaction_state() -> None:
 
 
 def test_open_transactions_of_a_snapshot_are_unstable() -> None:
-    states, again = ProducerStateManager(), ProducerStateManager()
+    states = ProducerStateManager()
+    again = ProducerStateManager()
     for offset, producer_id in ((10, 9), (11, 7), (12, 8)):
         states.admit_transactional(producer_id, 0, 0, 0, offset, 1000)
     states.admit_marker(9, 0, EndTxnMarker(13, 1001, 0))

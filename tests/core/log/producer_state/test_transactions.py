@@ -179,7 +179,8 @@ def live(rig: LogRig) -> None:
 
 def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[int, int]]:
     """What was aborted (first offset, producer, marker), and what is open, as the log itself says."""
-    found, opened = [], dict[int, int]()
+    found = []
+    opened = dict[int, int]()
     for batch in map(RecordBatch, log.batches(0, log.end_offset)):
         if not batch.is_control:
             opened.setdefault(batch.producer_id, batch.base_offset)
@@ -272,11 +273,15 @@ STEPS = (*["write"] * 5, *["end"] * 4, "checkpoint", "cut", "kill", "power", "re
 def random_life(seed: int) -> None:
     """Transactions between cuts, kills, power losses and orderly ends. Raises AssertionError."""
     dice = random.Random(seed)
-    durability, size = dice.choice((SYNCED, PAGE_CACHE)), dice.choice((400, 900, 3000))
+    durability = dice.choice((SYNCED, PAGE_CACHE))
+    size = dice.choice((400, 900, 3000))
     config = LogConfig(durability=durability, segment_bytes=size, index_interval_bytes=dice.choice((0, 300)))
-    rig, newest, sequences = LogRig(CONFIG, config), 0, dict[int, int]()
+    rig = LogRig(CONFIG, config)
+    newest = 0
+    sequences = dict[int, int]()
     for _ in range(40):
-        log, step = rig.log(), dice.choice(STEPS)
+        log = rig.log()
+        step = dice.choice(STEPS)
         before = log.end_offset
         if step == "write":
             producer_id = dice.choice([*sequences, newest + 1])

@@ -437,7 +437,8 @@ def test_a_checkpoint_knows_nothing_of_what_is_still_to_be_written() -> None:
     rig = LogRig(
         DirectoryConfig(checkpoint_bytes=900_000, checkpoint_batch_bytes=0, inline_write_bytes=2 * MIB), config
     )
-    orders, others = rig.log(), rig.log("others")
+    orders = rig.log()
+    others = rig.log("others")
     append(orders, [b"x" * 800_000], sender=Sender(7, 0, 0))
     append(others, [b"first"])
     rig.settle()

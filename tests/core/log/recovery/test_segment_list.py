@@ -33,7 +33,8 @@ def test_gaps_from_compaction_are_no_damage_but_a_missing_segment_is() -> None:
 
 def test_a_list_of_an_earlier_shutdown_is_ignored() -> None:
     made = compacted()
-    disk, content = made.rig.disk, encode_segment_list([made.log()], b"points")
+    disk = made.rig.disk
+    content = encode_segment_list([made.log()], b"points")
     for points, expected in ((b"points", [("orders", 0)]), (b"later points", [])):
         disk.write_file(f"{ROOT}/{RECOVERY_POINTS_FILE}", points)
         disk.write_file(f"{ROOT}/{SEGMENTS_FILE}", content)

@@ -14,7 +14,8 @@ from moldau.core.services.tiering.store_check import StoreCheck
 from tests.support.virtual_cluster.object_store import MemoryStore
 
 PATH = "topics/logs/id/0"
-NEW, SETTLED = Writer("cluster", "", False), Writer("cluster", "", False, has_seen_claim=True)
+NEW = Writer("cluster", "", False)
+SETTLED = Writer("cluster", "", False, has_seen_claim=True)
 
 
 def run(job, store):
@@ -23,7 +24,9 @@ def run(job, store):
 
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_only_the_store_that_the_controller_has_confirmed_is_used(is_leader):
-    shared, private, load = MemoryStore(), MemoryStore(), LoadManifest(PATH, SETTLED, is_leader)
+    shared = MemoryStore()
+    private = MemoryStore()
+    load = LoadManifest(PATH, SETTLED, is_leader)
     run(LoadManifest(PATH, NEW, True), private)  # a broker was faster than the controller
     run(ClaimPrefix(NEW), shared)
     assert run(load, shared).refusal == ""

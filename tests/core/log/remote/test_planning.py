@@ -29,7 +29,8 @@ def manifest(*epochs: tuple[int, int]) -> Manifest:
 
 
 def test_a_new_leader_deletes_its_local_copies_of_what_the_previous_one_let_expire() -> None:
-    log, emptied = tiered_log(local_start=10), Manifest("orders", 1, {}, start_offset=20)
+    log = tiered_log(local_start=10)
+    emptied = Manifest("orders", 1, {}, start_offset=20)
     assert expired_offset(log, emptied, now_ms=0) == 20
     log.replica.mark_replicated(15)
     assert expired_offset(log, emptied, now_ms=0) == 15

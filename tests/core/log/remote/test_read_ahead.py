@@ -24,7 +24,9 @@ class Rig:
     """A remote log with one record in each chunk. All requested downloads arrive together, once the reader waits."""
 
     def __init__(self, segment_chunks, ahead):
-        self.files, self.running, self.round_trips = MemoryFiles(), [], 0
+        self.files = MemoryFiles()
+        self.running = []
+        self.round_trips = 0
         config = RemoteConfig(read_ahead_chunks=ahead)
         cache = ChunkCache(self.files, ManualClock(), self.start, InlineExecutor(), "/cache", config)
         self.log = RemoteLog(SimpleNamespace(start_offset=CHUNKS, earliest_offset=0), "logs", cache, self.start)
@@ -50,7 +52,8 @@ class Rig:
             except NotCached:
                 assert self.running
                 self.round_trips += 1
-                arrived, self.running = self.running, []
+                arrived = self.running
+                self.running = []
                 for job, done in arrived:
                     done(self.result_of(job), None)
 

@@ -53,7 +53,8 @@ def test_a_truncated_job_raises_corrupt_data(cut: int) -> None:
 @pytest.mark.parametrize("step", [1, 7, 1000])
 def test_outcomes_are_cut_from_bytes_as_they_come(step: int) -> None:
     data = b"".join([encode_result(outcome) for outcome in OUTCOMES])
-    reader, found = ValidationResultReader(), list[object]()
+    reader = ValidationResultReader()
+    found = list[object]()
     for start in range(0, len(data), step):
         found += reader.feed(data[start : start + step])
     assert found == OUTCOMES

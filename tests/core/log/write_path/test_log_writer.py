@@ -52,7 +52,8 @@ def test_a_small_write_does_not_follow_a_large_one_to_the_thread() -> None:
 
 def test_records_that_come_at_once_are_written_at_once() -> None:
     rig = LogRig()
-    log, other = rig.log("orders", 0, LAZY), rig.log("orders", 1, LAZY)
+    log = rig.log("orders", 0, LAZY)
+    other = rig.log("orders", 1, LAZY)
     for each in (log, other):
         append(each, [b"makes the file"])
     rig.settle()
@@ -78,7 +79,8 @@ def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
     logs = [rig.log("orders", n, LAZY) for n in range(2)]
     known = 0
     for _ in range(200):
-        log, step = dice.choice(logs), dice.random()
+        log = dice.choice(logs)
+        step = dice.random()
         if step < 0.7:
             append(log, [bytes([dice.randrange(256)] * dice.choice((1, 50, 70_000, 300_000)))])
         elif step < 0.8 and log.writes.in_flight is None and not log.buffered_bytes:
@@ -132,7 +134,8 @@ def test_a_large_write_goes_to_the_worker_and_keeps_the_order() -> None:
 
 def test_a_large_write_does_not_delay_small_writes_of_other_logs() -> None:
     rig = LogRig()
-    small, large = rig.log("small", config=LAZY), rig.log("large", config=LAZY)
+    small = rig.log("small", config=LAZY)
+    large = rig.log("large", config=LAZY)
     append(small, [b"v"])
     append(large, [b"v"])
     rig.settle()
@@ -187,11 +190,13 @@ def test_while_a_sync_is_slow_the_loop_does_not_write() -> None:
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS, errno.ENOENT])
 def test_a_write_that_fails_for_good_takes_the_directory_offline(where: str, number: int) -> None:
     rig = LogRig()
-    log, other = rig.log("orders", config=LAZY), rig.log("bills")
+    log = rig.log("orders", config=LAZY)
+    other = rig.log("bills")
     append(log, [b"answered"])
     append(other, [b"answered"])
     rig.settle()
-    heard, others = Heard(log), Heard(other)
+    heard = Heard(log)
+    others = Heard(other)
     append(log, [b"lost"]) if where == "loop" else big(log, 300_000)
     rig.files.fail("writev", OSError(number, "gone"))
     rig.turn()
@@ -205,8 +210,10 @@ def test_a_write_that_fails_for_good_takes_the_directory_offline(where: str, num
 
 def test_a_failed_write_fails_its_own_batches_only() -> None:
     rig = LogRig()
-    log, other = rig.log("orders"), rig.log("bills")
-    heard, untouched = Heard(log), Heard(other)
+    log = rig.log("orders")
+    other = rig.log("bills")
+    heard = Heard(log)
+    untouched = Heard(other)
     append(log, [b"answered"])
     rig.turn()
     append(log, [b"lost"])
@@ -248,7 +255,8 @@ def test_appends_queued_behind_a_failed_write_fail_too() -> None:
 def test_a_file_that_cannot_be_cut_back_takes_the_directory_offline(on_worker: bool) -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
-    heard, other = Heard(log), Heard(rig.log("bills"))
+    heard = Heard(log)
+    other = Heard(rig.log("bills"))
     big(log, 300_000 if on_worker else 10)
     rig.files.fail("writev", FULL)
     rig.files.fail("truncate", OSError(errno.EIO, "broken"))
@@ -261,7 +269,8 @@ def test_a_file_that_cannot_be_cut_back_takes_the_directory_offline(on_worker: b
 def test_appends_are_rejected_while_the_disk_is_stalled() -> None:
     rig = LogRig(DirectoryConfig(pending_bytes_max=2 * MIB))
     rig.eager = False
-    log, other = rig.log(config=LogConfig(max_message_bytes=MIB)), rig.log("bills")
+    log = rig.log(config=LogConfig(max_message_bytes=MIB))
+    other = rig.log("bills")
     outcomes = []
     for _ in range(10):
         outcomes.append(log.append(make_batch([b"x" * 300_000]), 0))
@@ -279,7 +288,8 @@ def test_appends_are_rejected_while_the_disk_is_stalled() -> None:
 def test_backpressure_starts_before_appends_are_rejected() -> None:
     rig = LogRig(DirectoryConfig(pending_bytes_max=4 * MIB))
     rig.eager = False
-    writer, told = rig.directory.writer, list[bool]()
+    writer = rig.directory.writer
+    told = list[bool]()
     writer.on_backpressure = lambda: told.append(writer.backpressure)
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     for count in range(1, 5):
@@ -359,7 +369,8 @@ def test_writes_proceed_after_a_recovery_that_exceeded_the_scan_limit() -> None:
 
 def test_page_cache_logs_are_not_slowed_down_by_others_syncs() -> None:
     rig = LogRig(DirectoryConfig(unsynced_bytes_max=MIB))
-    durable, lazy = rig.log("durable", config=LogConfig(max_message_bytes=2 * MIB)), rig.log("lazy", config=LAZY)
+    durable = rig.log("durable", config=LogConfig(max_message_bytes=2 * MIB))
+    lazy = rig.log("lazy", config=LAZY)
     big(durable, MIB)
     rig.turn()
     rig.write.run()

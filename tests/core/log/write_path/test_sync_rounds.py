@@ -146,8 +146,10 @@ def test_the_metadata_log_does_not_count_as_an_occasional_file(limit: int, files
 
 
 def test_producers_hear_of_a_sync_before_new_metadata_is_applied() -> None:
-    rig, listeners = LogRig(), mock.Mock()
-    metadata, orders = rig.log(METADATA_TOPIC), rig.log("orders")
+    rig = LogRig()
+    listeners = mock.Mock()
+    metadata = rig.log(METADATA_TOPIC)
+    orders = rig.log("orders")
     metadata.listen(listeners.metadata)
     orders.listen(listeners.orders)
     uses_syncfs(rig, [metadata, orders])
@@ -227,15 +229,18 @@ def run_work(worker: ManualWorker) -> Callable[[], None]:
     """Do the next work, but keep its outcome from the loop until the result is called."""
     work, done = worker.waiting.popleft()
     try:
-        result, failure = work(), None
+        result = work()
+        failure = None
     except OSError as error:
-        result, failure = None, error
+        result = None
+        failure = error
     return lambda: done(result, failure)
 
 
 def test_a_syncfs_error_seen_by_one_round_fails_the_other_too() -> None:
     rig = LogRig(DirectoryConfig(sync_method="syncfs"))
-    durable, cached = rig.log(), rig.log("clicks", config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
+    durable = rig.log()
+    cached = rig.log("clicks", config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     heard = Heard(durable)
     append(cached, [b"v", b"v"])
     append(durable, [b"v"])
@@ -332,7 +337,8 @@ def test_everything_that_leads_to_a_record_survives_a_power_loss() -> None:
 def test_a_failed_sync_takes_the_directory_offline(call: str) -> None:
     rig = LogRig(DirectoryConfig(sync_method="fdatasync" if call == "sync_data" else "syncfs"))
     log = rig.log()
-    heard, other = Heard(log), Heard(rig.log("bills"))
+    heard = Heard(log)
+    other = Heard(rig.log("bills"))
     problems: list[str] = []
     rig.directory.on_offline = problems.append
     append(log, [b"v"])

@@ -143,7 +143,8 @@ def test_a_synced_replica_stays_eligible_only_with_its_directory_and_on_our_brok
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 def test_after_a_power_cut_a_full_copy_is_eligible_whichever_disk_is_lost_and_in_any_order(minimum: int) -> None:
     before = replicated(1, 2, 3)
-    config, takeover = LogConfig(min_insync_replicas=minimum), broker_registration.ControllerTakeover(before, ())
+    config = LogConfig(min_insync_replicas=minimum)
+    takeover = broker_registration.ControllerTakeover(before, ())
     for lost in (1, 2, 3):
         for order in permutations((1, 2, 3)):
             image = before

@@ -64,7 +64,8 @@ def test_a_node_that_seemed_to_run_stays_out_too() -> None:
 
 
 def test_a_new_node_may_have_the_id_while_the_old_one_stays_out() -> None:
-    image, new = MetadataImage(configs=STORED_SAMPLE), BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
+    image = MetadataImage(configs=STORED_SAMPLE)
+    new = BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
     assert return_problem(image, new) is None
     image = replayed(image, registration_records(image, new))
     assert DEPARTED not in image.config(ResourceType.BROKER, "")
@@ -87,7 +88,8 @@ def test_a_maintenance_mark_ends_with_its_broker():
 
 
 def test_only_the_departed_node_itself_gets_its_dynamic_configs_back() -> None:
-    own, new = {"log.retention.ms": "1"}, BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
+    own = {"log.retention.ms": "1"}
+    new = BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
 
     def retention_after(image: MetadataImage, request: BrokerRegistrationRequest) -> str | None:
         image = replayed(image, registration_records(image, request))

@@ -15,7 +15,8 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
 )
 from tests.support.metadata.images import DIRECTORY, registration, replayed, with_brokers, with_topics
 
-SECOND, LOST = b"s" * 16, b"l" * 16
+SECOND = b"s" * 16
+LOST = b"l" * 16
 
 
 def test_replicas_are_assigned_and_those_in_a_lost_directory_are_led_by_others() -> None:
@@ -26,7 +27,8 @@ def test_replicas_are_assigned_and_those_in_a_lost_directory_are_led_by_others()
         NewTopic("u", assignments=[(0, [2])]),
         image=replayed(image, two.records),
     )
-    t, u = image.topics_by_name["t"].id, image.topics_by_name["u"].id
+    t = image.topics_by_name["t"].id
+    u = image.topics_by_name["u"].id
     request = AssignReplicasToDirsRequest(
         1,
         image.brokers[1].epoch,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from moldau.core.metadata.brokers.heartbeat_manager import PAUSE_THRESHOLD_MS, BrokerEpoch, BrokerHeartbeatManager
 from tests.support.metadata.images import with_brokers
 
-ONE, TWO = BrokerEpoch(1, 10), BrokerEpoch(2, 20)
+ONE = BrokerEpoch(1, 10)
+TWO = BrokerEpoch(2, 20)
 
 
 def waited(sessions: BrokerHeartbeatManager, begin_ms: int, end_ms: int) -> list[BrokerEpoch]:

@@ -20,7 +20,8 @@ def broker(host: str = "10.0.0.2") -> BrokerImage:
 
 
 def looking(own_host: str = "10.0.0.1") -> tuple[LivenessProbe, FakeLinks, list[BrokerEpoch]]:
-    links, ended = FakeLinks(), list[BrokerEpoch]()
+    links = FakeLinks()
+    ended = list[BrokerEpoch]()
     return LivenessProbe(links, "BETWEEN", own_host, ended.append), links, ended
 
 

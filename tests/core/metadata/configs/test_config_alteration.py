@@ -23,7 +23,10 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from tests.support.metadata.images import replayed, with_topics
 
-TOPIC, BROKER, METRICS, GROUP = 2, 4, 16, 32
+TOPIC = 2
+BROKER = 4
+METRICS = 16
+GROUP = 32
 IMAGE = with_topics(NewTopic("t", 1, configs=[("retention.ms", "5")]), NewTopic("other", 1))
 BROKERS = topic_default_options()
 
@@ -136,10 +139,8 @@ def test_an_invalid_alteration_gets_its_error_code_and_message(
 
 
 def test_duplicate_resources_and_keys_are_rejected() -> None:
-    one, two = (
-        topic(("a", AlterConfigOp.SET, "1")),
-        topic(("a", AlterConfigOp.SET, None), ("b", AlterConfigOp.APPEND, None), ("c", AlterConfigOp.DELETE, None)),
-    )
+    one = topic(("a", AlterConfigOp.SET, "1"))
+    two = topic(("a", AlterConfigOp.SET, None), ("b", AlterConfigOp.APPEND, None), ("c", AlterConfigOp.DELETE, None))
     twice = "Each resource must appear at most once."
     assert [problem and problem.message for problem in request_problems([one, two, topic(name="u")])] == [
         twice,
@@ -204,7 +205,8 @@ def test_list_operations_match_a_model(steps: list[tuple[AlterConfigOp, str]]) -
         result = apply_alteration(stored, ConfigAlteration(TOPIC, "t", [ConfigChange("l", op, value)]), LIST)
         assert isinstance(result, dict)
         stored = result
-        current, parts = ["a"] if model is None else model, value.split(",")
+        current = ["a"] if model is None else model
+        parts = value.split(",")
         if op == AlterConfigOp.SET:
             model = parts
         elif op == AlterConfigOp.DELETE:

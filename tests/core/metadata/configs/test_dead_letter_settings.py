@@ -74,7 +74,8 @@ def test_a_kafka_controller_counts_until_it_is_removed():
 def test_kafka_nodes_cannot_join_while_a_group_has_a_dead_letter_topic(caplog):
     node = started()
     node.controller.writer.append([ConfigRecord(ResourceType.GROUP, "workers", TOPIC, "dlq.jobs")])
-    membership, broker = node.controller.membership, registration_of(node, 2)
+    membership = node.controller.membership
+    broker = registration_of(node, 2)
     controller = ControllerRegistrationRequest(2, b"c" * 16, features=broker.features)
     assert answer(node, membership.register_broker(broker)).error_code == ErrorCode.UNSUPPORTED_VERSION
     assert "these groups: 'workers'" in caplog.text

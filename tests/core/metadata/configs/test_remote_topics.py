@@ -36,7 +36,8 @@ from tests.support.metadata.images import EMPTY, created, registration, replayed
 TIERED = {ENABLE: "true"}
 TURN_OFF = {ENABLE: "false", "remote.log.delete.on.disable": "true"}
 ORIGINAL = "A" * 21 + "Q"
-ENABLED, APACHE_KAFKA = SUPPORTED | REMOTE_STORAGE, SUPPORTED | {METADATA_VERSION: FeatureRange(7, 30)}
+ENABLED = SUPPORTED | REMOTE_STORAGE
+APACHE_KAFKA = SUPPORTED | {METADATA_VERSION: FeatureRange(7, 30)}
 
 
 def cluster(*features: Mapping[str, FeatureRange]) -> MetadataImage:
@@ -180,7 +181,8 @@ def test_a_purge_includes_the_earlier_topics_with_exactly_that_name() -> None:
 
 
 def test_each_copy_of_a_mirrored_topic_gets_its_own_folder() -> None:
-    copy, image = NewTopic("t", 1, 1, source_id=b"s" * 16, leader_epoch=first_epoch(0, 0)), CLUSTER
+    copy = NewTopic("t", 1, 1, source_id=b"s" * 16, leader_epoch=first_epoch(0, 0))
+    image = CLUSTER
     for _ in range(2):
         image, _ = altered(with_topics(copy, image=image), TIERED)
         assert "cannot be changed" in altered(image, {FOLDER_ID: ORIGINAL})[1]

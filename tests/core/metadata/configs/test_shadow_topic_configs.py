@@ -16,7 +16,8 @@ from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord
 from tests.core.metadata.controller.test_quorum_controller import committed, started
 from tests.support.metadata.images import EMPTY, replayed, with_topics
 
-TOPIC, DURABILITY = ResourceType.TOPIC, "moldau.durability"
+TOPIC = ResourceType.TOPIC
+DURABILITY = "moldau.durability"
 SETTINGS = {CONDITION: "key-version", DURABILITY: "page-cache", "retention.ms": "-1"}
 EVENTS = NewTopic("events", configs=list(SETTINGS.items()))
 

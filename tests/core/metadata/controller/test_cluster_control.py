@@ -94,14 +94,16 @@ def test_others_lead_the_partitions_of_a_lost_directory_of_the_controller_node()
     wanted = [NewTopic("t", assignments=[(0, [1, 2])]), NewTopic("own", assignments=[(0, [1])])]
     answer(node, node.controller.create_topics(wanted))
     assert answer(node, node.controller.set_online_directories([b"o" * 16])) is True
-    shared, own = partition(node), node.controller.image.topics_by_name["own"].partitions[0]
+    shared = partition(node)
+    own = node.controller.image.topics_by_name["own"].partitions[0]
     assert (shared.leader, shared.isr) == (2, (2,))
     assert (own.leader, own.isr, own.eligible) == (NO_LEADER, (), (1,))
     assert node.controller.image.brokers[1].directories == (b"o" * 16,)
 
 
 def test_many_partitions_change_in_slices_between_other_requests() -> None:
-    node, turns = cluster(), Deferred()
+    node = cluster()
+    turns = Deferred()
     membership = node.controller.membership
     membership.defer = turns
     assignments = [(index, [2, 3]) for index in range(2 * CHANGES_PER_SLICE + 1)]
@@ -119,12 +121,14 @@ def test_many_partitions_change_in_slices_between_other_requests() -> None:
 
 def test_two_brokers_never_register_one_directory() -> None:
     """Not even side by side: Apache Kafka's controllers end on such metadata."""
-    node, turns = cluster(), Deferred()
+    node = cluster()
+    turns = Deferred()
     membership = node.controller.membership
     membership.defer = turns
     assignments = [(index, [2, 3]) for index in range(2 * CHANGES_PER_SLICE + 1)]
     answer(node, node.controller.create_topics([NewTopic("large", assignments=assignments)]))
-    late, quick = registration_of(node, 2, process=2), registration_of(node, 4)
+    late = registration_of(node, 2, process=2)
+    quick = registration_of(node, 4)
     late.log_dirs = quick.log_dirs = [b"d" * 16]
     membership.fence(BrokerEpoch(2, node.controller.image.brokers[2].epoch))
     waiting = membership.register_broker(late)
@@ -232,7 +236,8 @@ def test_preferred_leaders_return_after_a_while() -> None:
 
 def test_producer_ids_are_given_once() -> None:
     node = cluster()
-    membership, brokers = node.controller.membership, node.controller.image.brokers
+    membership = node.controller.membership
+    brokers = node.controller.image.brokers
     blocks = [
         answer(node, membership.allocate_producer_ids(AllocateProducerIdsRequest(id, brokers[id].epoch)))
         for id in (2, 3)
@@ -269,7 +274,8 @@ def test_only_the_active_controller_decides(active: bool) -> None:
 
 
 def test_a_broker_whose_process_has_ended_is_fenced_at_once() -> None:
-    node, links = cluster(), FakeLinks()
+    node = cluster()
+    links = FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
     membership.liveness_probe = LivenessProbe(links, "PLAINTEXT", "localhost", membership.fence)
@@ -327,7 +333,8 @@ def test_a_crash_notice_does_not_count_as_a_heartbeat_of_the_broker() -> None:
 
 
 def watched() -> tuple[Node, FakeLinks]:
-    node, links = cluster(), FakeLinks()
+    node = cluster()
+    links = FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
     membership.liveness_probe = LivenessProbe(links, "PLAINTEXT", "localhost", membership.fence)
@@ -381,7 +388,8 @@ def test_a_new_controller_waits_a_whole_session_before_it_fences() -> None:
 
 def returning() -> tuple[Node, Deferred]:
     """Broker 2 is back. It is the only one with many partitions, which it takes up in slices; the first has passed."""
-    node, turns = cluster(), Deferred()
+    node = cluster()
+    turns = Deferred()
     assignments = [(index, [2]) for index in range(2 * CHANGES_PER_SLICE + 1)]
     answer(node, node.controller.create_topics([NewTopic("large", assignments=assignments)]))
     wait(node, 10_000, 1, 3)

@@ -16,7 +16,8 @@ from tests.support.metadata.manual_log import Node
 
 def cluster() -> tuple[Node, Node, DirectChannel]:
     """The active controller, and a node that is broker 2."""
-    active, other = joined(started(), 2), started()
+    active = joined(started(), 2)
+    other = started()
     channel = DirectChannel(context(active), active.log.sync)
     other.controller.writer.follow(5, 1)
     other.controller.channel = channel

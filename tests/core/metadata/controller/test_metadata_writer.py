@@ -27,7 +27,8 @@ from tests.support.metadata.manual_log import Node
 
 def test_losing_leadership_rolls_back_uncommitted_changes() -> None:
     """What was not committed is taken back; what the other leader committed is published; then this one leads again."""
-    node, other = started(), started()
+    node = started()
+    other = started()
     committed(other, other.controller.create_topics([NewTopic("theirs")]))
     lost = node.controller.create_topics([NewTopic("lost")])
     node.controller.writer.follow(2, 5)
@@ -121,7 +122,8 @@ def test_no_snapshot_ends_within_a_transaction() -> None:
     """Who begins with it would never have the first part of that."""
     node = started(Node(config=QuorumConfig(snapshot_bytes=1)))
     node.deferred.run()
-    writer, before = node.controller.writer, node.quorum.snapshot
+    writer = node.controller.writer
+    before = node.quorum.snapshot
     writer.follow(2, 5)
     node.quorum.append([record_serde.encode(BeginTransactionRecord())])
     end = node.log.end_offset

@@ -130,7 +130,8 @@ def test_a_slow_commit_times_the_request_out_but_still_takes_effect() -> None:
 
 def test_topics_are_ensured_once() -> None:
     node = started()
-    first, second = node.controller.ensure_topics(["auto"]), node.controller.ensure_topics(["auto", "a b"])
+    first = node.controller.ensure_topics(["auto"])
+    second = node.controller.ensure_topics(["auto", "a b"])
     assert not second.done, "the topic is not committed yet"
     node.log.sync()
     assert isinstance(first.value["auto"], CreatedTopic)
@@ -284,7 +285,8 @@ def test_the_image_equals_the_replayed_log_after_any_operations(data: st.DataObj
                 node.log.fail(data.draw(st.sampled_from(ends)))
         else:
             node = started(node.again())
-        latest, stored = node.controller.latest, replay_of(node)
+        latest = node.controller.latest
+        stored = replay_of(node)
         for area in ("brokers", "topics_by_id", "topics_by_name", "similar_names", "configs", "features"):
             assert getattr(latest, area) == getattr(stored, area), area
         assert latest.next_producer_id == stored.next_producer_id

@@ -13,7 +13,8 @@ from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecor
 from tests.support.metadata.handler_context import answer, started
 from tests.support.metadata.manual_log import Node
 
-BROKER, TOPIC = ResourceType.BROKER, ResourceType.TOPIC
+BROKER = ResourceType.BROKER
+TOPIC = ResourceType.TOPIC
 
 
 def keeping_none() -> Node:

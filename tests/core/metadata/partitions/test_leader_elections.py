@@ -114,7 +114,8 @@ def test_unknown_topics_and_partitions_get_their_own_errors(kind: ElectionType) 
 
 
 def test_only_leaders_that_may_lack_records_count_as_unclean() -> None:
-    clean, unclean = fenced(image(leader=-1, isr=[2]), 1), fenced(image(leader=-1, isr=[1]), 1)
+    clean = fenced(image(leader=-1, isr=[2]), 1)
+    unclean = fenced(image(leader=-1, isr=[1]), 1)
     assert [
         count_unclean(before, decide_elections(before, (("t", (0,)),), ElectionType.UNCLEAN).records)
         for before in (clean, unclean)

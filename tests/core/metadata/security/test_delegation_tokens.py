@@ -13,7 +13,9 @@ from moldau.core.protocol.stored.metadata import RemoveDelegationTokenRecord
 from tests.support.metadata.images import EMPTY, Random, replayed
 
 TERMS = DelegationTokenConfig("master", lifetime_max_ms=1000, renewal_ms=300)
-ALICE, BOB, CAROL = "User:alice", "User:bob", "User:carol"
+ALICE = "User:alice"
+BOB = "User:bob"
+CAROL = "User:carol"
 
 
 def made(lifetime_ms: int = -1, renewers: tuple[str, ...] = (BOB,), now_ms: int = 0) -> tuple[MetadataImage, Token]:

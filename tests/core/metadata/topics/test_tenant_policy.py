@@ -31,10 +31,12 @@ def used(image: MetadataImage) -> int:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_the_partition_limit_is_exact(seed: int) -> None:
-    rng, limit = random.Random(seed), 20
+    rng = random.Random(seed)
+    limit = 20
     image = with_red({"max.partitions": str(limit)})
     for step in range(40):
-        room, known = limit - used(image), sorted(image.topics_by_name)
+        room = limit - used(image)
+        known = sorted(image.topics_by_name)
         some = rng.sample(known, min(len(known), 3))
         if step % 3 == 0:
             image = replayed(image, decide_deletion(image, [TopicToDelete(name) for name in some[:2]]).records)
@@ -47,7 +49,8 @@ def test_the_partition_limit_is_exact(seed: int) -> None:
             more = {name: rng.randint(1, 9) for name in some}
             growths = [NewPartitions(name, len(image.topics_by_name[name].partitions) + more[name]) for name in some]
             decision = decide_partition_creation(image, growths, Random())
-            image, accepted = replayed(image, decision.records), {k: v is None for k, v in decision.answer.items()}
+            image = replayed(image, decision.records)
+            accepted = {k: v is None for k, v in decision.answer.items()}
         for name, count in more.items():
             own = name.startswith("red.")
             assert accepted[name] == (not own or count <= room)
@@ -106,7 +109,8 @@ def test_group_configs_are_capped_by_group() -> None:
     def setting(group: str, value: str | None = "1") -> ConfigRecord:
         return ConfigRecord(resource_type=ResourceType.GROUP, resource_name=group, name="key", value=value)
 
-    image, caps = replayed(with_red({}), [setting("red.a"), setting("other")]), TenantLimitsConfig(group_configs_max=1)
+    image = replayed(with_red({}), [setting("red.a"), setting("other")])
+    caps = TenantLimitsConfig(group_configs_max=1)
     assert exceeded_cap(image, [setting("red.a", "2"), setting("red.b", None), setting("more")], caps) is None
     assert "max.group.configs" in str(exceeded_cap(image, [setting("red.b")], caps))
 

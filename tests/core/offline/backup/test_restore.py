@@ -82,9 +82,11 @@ class Killed(BaseException):
 def test_a_killed_restore_cannot_be_started_from_and_can_be_repeated(
     tmp_path: Path, data: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    backup, targets = f"{tmp_path}/backup", [f"{tmp_path}/x", f"{tmp_path}/y"]
+    backup = f"{tmp_path}/backup"
+    targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     back_up(data, FolderTarget(backup))
-    steps, whole = [0], [contents(data[1]), contents(data[0])]
+    steps = [0]
+    whole = [contents(data[1]), contents(data[0])]
 
     def killed_at(step: int) -> None:
         """Before a file is moved to its place, which is when a half restore could be taken for a whole one."""

@@ -39,7 +39,9 @@ def test_work_and_pruning_during_a_backup_do_not_change_it(tmp_path, monkeypatch
         failed = new_topic(before.wire, name="dlq.jobs", errors_deadletterqueue_group_enable="true")
         before.configure({"errors.deadletterqueue.topic.name": failed.name})
         before.produce(5)
-        member, log, take = before.member(), broker.broker.replicas.get(SHARE_STATE, 0).log, StagingArea.take
+        member = before.member()
+        log = broker.broker.replicas.get(SHARE_STATE, 0).log
+        take = StagingArea.take
         assert member.fetch() == [(0, 4, 1)]
         assert member.acknowledge(0, 2, ACCEPT, RELEASE, REJECT) == 0
         wait_until(lambda: log.start_offset > 0, "the log is pruned")
@@ -102,7 +104,8 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
         reject_one(2)
         return 60
 
-    cluster, metrics_port = ThreadedCluster(tmp_path, SETTINGS, nodes=2), free_port()
+    cluster = ThreadedCluster(tmp_path, SETTINGS, nodes=2)
+    metrics_port = free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{metrics_port}"
     with cluster, ExitStack() as stack:
         make_topic(cluster.bootstrap, SHARE_STATE, replicas=[[1]])

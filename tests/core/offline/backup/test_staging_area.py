@@ -57,7 +57,8 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
 def test_a_partition_with_missing_files_is_named(tmp_path: Path) -> None:
     partition(tmp_path)
     staging = StagingArea(str(tmp_path))
-    empty, full = SegmentSnapshot(10, 0, "", False), SegmentSnapshot(0, 8, "", True)
+    empty = SegmentSnapshot(10, 0, "", False)
+    full = SegmentSnapshot(0, 8, "", True)
     assert staging.take(cut(tmp_path, full, empty)) == [f"{tmp_path}/orders-0/{FIRST}.log"]
     assert staging.take(cut(tmp_path, full, name="gone")) == [f"{tmp_path}/gone-0"]
     assert staging.take(cut(tmp_path, empty, name="never-written")) == []

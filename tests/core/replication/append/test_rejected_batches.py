@@ -12,7 +12,8 @@ from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.replication.append.rejected_batches import ENTRIES_MAX, RETENTION_MS, RejectedBatches
 from tests.support.log.log_rig import LogRig
 
-NONE, REFUSED = None, ErrorCode.NOT_ENOUGH_REPLICAS
+NONE = None
+REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS
 
 
 def batch(sequence: int, producer_id: int = 7, epoch: int = 0) -> bytes:

@@ -48,7 +48,8 @@ def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_former_follower_accepts_appends_without_a_replay() -> None:
-    copied, follows = Copied(), versioned_batch([("a", 10)])
+    copied = Copied()
+    follows = versioned_batch([("a", 10)])
     for _ in range(2):
         copied.follow(9)
     late = ConditionalLog(copied.rig.log(), 1, copied.rig.chores.submit, at_once=False)

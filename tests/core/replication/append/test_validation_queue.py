@@ -104,7 +104,8 @@ def test_later_batches_wait_for_earlier_ones() -> None:
 @settings(max_examples=examples(15), deadline=None)
 @given(st.lists(st.sampled_from(["small", "large", "work"]), max_size=30), st.randoms())
 def test_batches_pass_in_the_order_of_arrival(steps: list[str], random: Any) -> None:
-    case, brought = Case(), 0
+    case = Case()
+    brought = 0
     for step in [*steps, *["work"] * len(steps)]:
         if step != "work":
             case.take(brought, large=step == "large")
@@ -201,7 +202,8 @@ def test_only_topics_that_look_at_records_have_a_gate() -> None:
 def test_reconfiguring_changes_the_rules_and_keeps_the_order() -> None:
     partition, recoder = partition_of(LogConfig())
     partition.reconfigure(PACKED)
-    gate, passed = partition.gate, list[ValidationResult]()
+    gate = partition.gate
+    passed = list[ValidationResult]()
     assert gate is not None
     large, small = (build_batch([Record(0, NOW, b"k", bytes(size))]) for size in (5000, 1))
     assert gate.take(large, passed.append, 1000) is None
@@ -216,7 +218,8 @@ def test_reconfiguring_changes_the_rules_and_keeps_the_order() -> None:
 
 def test_a_partition_waits_for_its_gate_and_ends_it() -> None:
     partition, _ = partition_of(PACKED)
-    gate, passed = partition.gate, list[ValidationResult]()
+    gate = partition.gate
+    passed = list[ValidationResult]()
     assert gate is not None
     large = build_batch([Record(0, NOW, b"k", bytes(5000))])
     for deadline_ms in (10, 100):

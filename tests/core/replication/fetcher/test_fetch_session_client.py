@@ -11,7 +11,8 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.replication.fetch_sessions import FetchSession, FetchSessionCache
 from moldau.core.replication.fetcher.fetch_session_client import FetchSessionClient, Key
 
-ORDERS, PAYMENTS = b"o" * 16, b"p" * 16
+ORDERS = b"o" * 16
+PAYMENTS = b"p" * 16
 
 
 def part(key: Key) -> FetchPartition:
@@ -68,7 +69,8 @@ KEYS = [(ORDERS, 0), (ORDERS, 1), (PAYMENTS, 0)]
 def test_the_session_on_the_leader_equals_the_wanted_partitions(steps: list[tuple[str, Key]]) -> None:
     numbers = iter(range(1, 1000))
     sessions = FetchSessionCache(100, 1 << 20, lambda size: next(numbers).to_bytes(size, "big"))
-    asked, wanted = FetchSessionClient(), set[Key]()
+    asked = FetchSessionClient()
+    wanted = set[Key]()
     actions: dict[str, Callable[[Key], object]] = {"want": asked.want, "forget": asked.forget}
     for action, key in [*steps, ("ask", KEYS[0])]:
         if action in actions:

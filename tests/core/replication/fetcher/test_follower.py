@@ -103,7 +103,8 @@ def test_records_that_the_leader_lacks_are_truncated() -> None:
 
 @pytest.mark.parametrize(("is_resumed", "first", "end"), [(True, 2, 0), (True, 1, 8), (False, 2, 8)])
 def test_a_copy_under_a_new_leader_begins_again_at_a_compacted_range(is_resumed, first, end) -> None:
-    copy, given = Copy(), batches(4)
+    copy = Copy()
+    given = batches(4)
     copy.follower.take(data(given[0], committed=8))
     copy.rig.settle()
     copy.follower.is_resumed = is_resumed

@@ -451,7 +451,9 @@ def test_a_throttled_partition_is_copied_at_its_rate_though_it_is_asked_for_now_
     copies = Copies()
     copies.throttle.rate = 10_000
     copies.follow()
-    records, copied, ms = batch(), 0, 0
+    records = batch()
+    copied = 0
+    ms = 0
     while ms < 10_000:
         while copies.sent:
             following = copied.to_bytes(8, "big") + records[8:]

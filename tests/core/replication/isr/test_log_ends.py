@@ -28,7 +28,8 @@ class Restarted:
 
     def sees(self, leader: int, epoch: int, isr: tuple = (), replicas: tuple = (1, 2)) -> list[ReplicaLogEnd]:
         topic = TopicImage("orders", TOPIC_ID, (PartitionImage(leader, epoch, 0, replicas, isr),))
-        before, self._image = self._image, MetadataImage(topics_by_id={TOPIC_ID: topic})
+        before = self._image
+        self._image = MetadataImage(topics_by_id={TOPIC_ID: topic})
         self.reporter.apply(self._image, before)
         return self.reporter.report()
 

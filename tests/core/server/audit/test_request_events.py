@@ -19,7 +19,8 @@ from moldau.security.audit.events import AuditEventFactory
 from moldau.security.tenants.tenant import Tenant
 from tests.support.manual_clock import ManualClock
 
-HEARTBEAT, DESCRIBE_ACLS = 12, 29
+HEARTBEAT = 12
+DESCRIBE_ACLS = 29
 
 
 def watched(config: AuditConfig, key: int, handler: Any) -> tuple[DispatchTable, AuditEventQueue]:

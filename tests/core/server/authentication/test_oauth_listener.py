@@ -113,7 +113,8 @@ def test_a_session_ends_with_its_token(broker: InProcessBroker) -> None:
 
 def test_a_listener_with_the_unsigned_handler_accepts_unsigned_tokens(broker: InProcessBroker) -> None:
     plain = token(claims(now_s()), {"alg": "none", "kid": None}, lambda _: b"")
-    broker_port, broker.port = broker.port, broker.broker.endpoints[1].port
+    broker_port = broker.port
+    broker.port = broker.broker.endpoints[1].port
     try:
         with broker.connect() as wire:
             assert by_bearer(wire, plain).auth_bytes == b""

@@ -35,7 +35,8 @@ class HeldWorker(InlineExecutor):
         self.held.append((work, done))
 
     def run(self) -> None:
-        held, self.held = self.held, []
+        held = self.held
+        self.held = []
         for work, done in held:
             super().submit(work, done)
 

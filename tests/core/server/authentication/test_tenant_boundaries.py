@@ -239,7 +239,8 @@ def test_the_controller_confines_a_request_that_was_not_mapped(site: Site, ports
 def test_librdkafka_reaches_its_tenant_with_a_token_or_a_certificate(
     site: Site, issuer: certificates.Site, ports: dict[str, int], listener: str, protocol: str
 ) -> None:
-    name, pem = listener.lower(), issuer.client("admin@red")
+    name = listener.lower()
+    pem = issuer.client("admin@red")
     logins: dict[str, dict[str, Any]] = {
         "CLAIMS": {
             "security.protocol": "SASL_PLAINTEXT",

@@ -285,7 +285,9 @@ def test_the_same_acls_give_the_same_decisions_as_kafka(pair: Pair, worlds: list
 GOOD = AclBinding(
     AclResourceType.TOPIC, "odd", PatternType.LITERAL, "User:odd", "*", AclOperation.READ, AclPermissionType.ALLOW
 )
-ANY, MATCH, NOBODY_KNOWS = 1, 2, 99
+ANY = 1
+MATCH = 2
+NOBODY_KNOWS = 99
 ODD_ENTRIES: list[dict[str, Any]] = [
     {"resource": NOBODY_KNOWS},
     {"resource": ANY},
@@ -304,7 +306,8 @@ ODD_ENTRIES: list[dict[str, Any]] = [
 
 def test_invalid_acls_and_filters_get_the_same_errors_as_from_kafka(pair: Pair) -> None:
     """Each beside a good one, and some together: who fails alone, and who takes the others along."""
-    unnamed, meant = GOOD._replace(name=""), GOOD._replace(operation=AclOperation.ANY)
+    unnamed = GOOD._replace(name="")
+    meant = GOOD._replace(operation=AclOperation.ANY)
     requests = [[GOOD._replace(**odd), GOOD] for odd in ODD_ENTRIES]
     requests.append([unnamed, GOOD, GOOD._replace(principal="odd"), meant])
     requests.append([GOOD._replace(resource=NOBODY_KNOWS, pattern=ANY), GOOD])

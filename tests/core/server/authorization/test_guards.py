@@ -37,7 +37,8 @@ def test_every_api_has_a_guard() -> None:
 @pytest.mark.parametrize("key", [1, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82], ids=lambda key: APIS[key].name)
 def test_requests_between_nodes_need_cluster_action(key: int) -> None:
     """No other right on the cluster will do."""
-    table, asked = DispatchTable(ListenerKind.CONTROLLER), []
+    table = DispatchTable(ListenerKind.CONTROLLER)
+    asked = []
     table.set_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
     install_guards(table)
     ctx = context(started())

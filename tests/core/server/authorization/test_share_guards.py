@@ -28,9 +28,14 @@ from tests.support.wire.share_member import ShareMember, call, progress, reset_o
 from tests.support.wire.simple_requests import produce
 from tests.tenants.messages import build, errors
 
-GROUP, TOPIC, CLUSTER = AclResourceType.GROUP, AclResourceType.TOPIC, AclResourceType.CLUSTER
-READ, DESCRIBE, DELETE = AclOperation.READ, AclOperation.DESCRIBE, AclOperation.DELETE
-GROUP_DENIED, TOPIC_DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.TOPIC_AUTHORIZATION_FAILED
+GROUP = AclResourceType.GROUP
+TOPIC = AclResourceType.TOPIC
+CLUSTER = AclResourceType.CLUSTER
+READ = AclOperation.READ
+DESCRIBE = AclOperation.DESCRIBE
+DELETE = AclOperation.DELETE
+GROUP_DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
+TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
@@ -164,7 +169,8 @@ def test_the_share_coordinator_is_only_for_nodes(queue):
     add_acl(queue, CLUSTER, AclOperation.CLUSTER_ACTION, user="node")
     for resource in (GROUP, TOPIC):
         add_acl(queue, resource, AclOperation.ALL)
-    alice, node = queue.connect("alice"), queue.connect("node")
+    alice = queue.connect("alice")
+    node = queue.connect("node")
     find = FindCoordinatorRequest(key_type=2, coordinator_keys=[f"{queue.group}:{uuid_text(queue.topic.id)}:0"])
     values = {"group_id": queue.group, "topic_id": queue.topic.id}
     for request in (find, *(build(operation.request, 0, values) for operation in OPERATIONS)):
@@ -175,7 +181,9 @@ def test_the_share_coordinator_is_only_for_nodes(queue):
 
 def test_cluster_action_permits_writes_only_to_dead_letter_topics(queue):
     add_acl(queue, CLUSTER, AclOperation.CLUSTER_ACTION, user="node")
-    dead, node, batch = queue.add_dead_letter_topic(), queue.connect("node"), batches.build([b"letter"])
+    dead = queue.add_dead_letter_topic()
+    node = queue.connect("node")
+    batch = batches.build([b"letter"])
     assert produce(node, dead, batch).error_code == 0
     assert produce(node, queue.topic, batch).error_code == TOPIC_DENIED
     assert produce(queue.connect("alice"), dead, batch).error_code == TOPIC_DENIED
@@ -192,7 +200,8 @@ def test_changes_to_a_share_group_and_denials_are_audited(queue, audit_dir):
         return {event["request"]: event for event in events}
 
     wait_until(lambda: "ShareFetch" in latest(), "the events are written")
-    events, topic = latest(), {"topic_name": queue.topic.name}
+    events = latest()
+    topic = {"topic_name": queue.topic.name}
     assert events["ShareFetch"]["denied"] == [{"operation": "read", "resource": "group", "name": queue.group}]
     assert events["DeleteShareGroupOffsets"]["asked"] == {"group_id": queue.group, "topics": [topic]}
     assert events["AlterShareGroupOffsets"]["asked"]["topics"] == [topic | {"partitions": [{"start_offset": 7}]}]

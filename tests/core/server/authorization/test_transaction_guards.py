@@ -15,13 +15,17 @@ from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, all
 from tests.support.wire.connection import Wire
 from tests.support.wire.transactional_producer import Producer, errors
 
-ID_DENIED, GROUP_DENIED, NOT_ATTEMPTED = 53, 30, 55
+ID_DENIED = 53
+GROUP_DENIED = 30
+NOT_ATTEMPTED = 55
 
 
 def test_an_unauthorized_user_cannot_use_or_list_a_transaction(me: Wire, stranger: Wire) -> None:
-    mine, theirs = Producer(me.call, "mine"), Producer(stranger.call, "mine")
+    mine = Producer(me.call, "mine")
+    theirs = Producer(stranger.call, "mine")
     mine.begin()
-    theirs.id, theirs.epoch = mine.id, mine.epoch
+    theirs.id = mine.id
+    theirs.epoch = mine.epoch
     assert theirs.init().error_code == ID_DENIED
     assert errors(theirs.add("open")) == [ID_DENIED]
     assert theirs.add_group("g").error_code == ID_DENIED

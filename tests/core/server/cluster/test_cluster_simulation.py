@@ -68,7 +68,8 @@ def test_a_power_cut_loses_records_if_no_logs_are_compared(monkeypatch: pytest.M
 
 @pytest.mark.prove
 def test_a_seed_gives_the_same_schedule_again() -> None:
-    first, again = run(3, steps=1), run(3, steps=1)
+    first = run(3, steps=1)
+    again = run(3, steps=1)
     assert first.timeline.events == again.timeline.events
     assert first.ledger.acknowledged == again.ledger.acknowledged != {}
 
@@ -115,7 +116,8 @@ def _keep_what_was_not_committed(patch: pytest.MonkeyPatch) -> None:
     follow = MetadataWriter.follow
 
     def stubborn(self: MetadataWriter, epoch: int, leader_id: int) -> None:
-        latest, was_active = self.latest, self.active
+        latest = self.latest
+        was_active = self.active
         follow(self, epoch, leader_id)
         if was_active:
             self._loader = MetadataLoader(latest)

@@ -14,7 +14,8 @@ from moldau.core.server.cluster.controller_channel import ControllerLocator, Loc
 from tests.support.coordinators.scheduler import Schedule
 from tests.support.metadata.fake_links import FakeLinks
 
-FIRST, SECOND = NodeAddress("a", 1, "CONTROLLER"), NodeAddress("b", 1, "CONTROLLER")
+FIRST = NodeAddress("a", 1, "CONTROLLER")
+SECOND = NodeAddress("b", 1, "CONTROLLER")
 REQUEST = BrokerHeartbeatRequest(broker_id=1)
 FINE = BrokerHeartbeatResponse()
 ELSEWHERE = BrokerHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)

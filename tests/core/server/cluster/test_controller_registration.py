@@ -31,7 +31,8 @@ class Channel(FakeLinks):
 
 
 def introduction(*, alone: bool = False) -> tuple[ControllerRegistrationManager, Channel, list[Callable[[], None]]]:
-    channel, waiting = Channel(), list[Callable[[], None]]()
+    channel = Channel()
+    waiting = list[Callable[[], None]]()
     return (
         ControllerRegistrationManager(ME, channel, lambda _ms, call: waiting.append(call), lambda: alone),
         channel,

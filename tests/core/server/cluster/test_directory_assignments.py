@@ -6,8 +6,10 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.server.cluster.directory_assignments import RETRY_MS, DirectoryAssignmentReporter, DirectoryAssignments
 
-ONE, TWO = (b"t" * 16, 0), (b"t" * 16, 1)
-HERE, THERE = b"h" * 16, b"e" * 16
+ONE = (b"t" * 16, 0)
+TWO = (b"t" * 16, 1)
+HERE = b"h" * 16
+THERE = b"e" * 16
 LOST = Refusal(ErrorCode.NOT_CONTROLLER)
 
 

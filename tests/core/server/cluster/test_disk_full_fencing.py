@@ -75,7 +75,8 @@ def test_a_full_broker_returns_to_lead_a_partition_that_no_other_can(orphan: Par
 
 
 def test_of_replicas_that_fill_together_enough_stay() -> None:
-    brokers, seen = [broker(id) for id in ALL], image(t=replicated(1, *ALL))
+    brokers = [broker(id) for id in ALL]
+    seen = image(t=replicated(1, *ALL))
     for each in brokers:
         each.evaluate(seen, 1, 0)
     assert [each.wanted for each in brokers] == [True, False, False]

@@ -106,7 +106,8 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
 
 def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
-        member, controller = broker.broker.member, broker.broker.controller
+        member = broker.broker.member
+        controller = broker.broker.controller
         image = controller.image
         assert member.lifecycle.predecessor() == -1  # it is this process that is registered
 
@@ -133,7 +134,8 @@ def test_a_broker_learns_the_epoch_that_a_repeated_request_gave_it() -> None:
         machine.start()
     world.run(8000)
     other, _, active = sorted((each.broker for each in world.machines.values()), key=_has_active_controller)
-    life, id = other.member.lifecycle, other.controller.broker_id
+    life = other.member.lifecycle
+    id = other.controller.broker_id
     before = life.epoch
     active.controller.unregister_broker(id)
     active.controller.membership.register_broker(life._registration)

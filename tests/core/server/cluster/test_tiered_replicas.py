@@ -37,7 +37,8 @@ def test_a_replica_that_returns_to_an_outdated_log_starts_from_the_bucket(world:
 
 @pytest.mark.slow
 def test_after_an_unclean_election_the_bucket_is_untouched_until_a_takeover(world: TieredWorld) -> None:
-    ledger, objects = world.ledger, world.service.store.objects
+    ledger = world.ledger
+    objects = world.service.store.objects
     world.configure("min.insync.replicas", 1)
     world.configure("unclean.leader.election.enable", "true")
     shared = world.log_of(FOLLOWER).end_offset

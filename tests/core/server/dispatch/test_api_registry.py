@@ -49,7 +49,8 @@ def test_only_api_versions_answers_with_the_oldest_header() -> None:
 
 
 def test_a_handler_can_be_exchanged_for_one_table_alone() -> None:
-    table, other = DispatchTable(), DispatchTable()
+    table = DispatchTable()
+    other = DispatchTable()
     heartbeat = schema_of(HeartbeatRequest).key
     seen = table.resolve(heartbeat, 0)
     assert seen is not None
@@ -60,7 +61,8 @@ def test_a_handler_can_be_exchanged_for_one_table_alone() -> None:
 
     table.set_handler(heartbeat, instead)
     assert table.unwrapped_handler(heartbeat) is own
-    later, elsewhere = table.resolve(heartbeat, 1), other.resolve(heartbeat, 1)
+    later = table.resolve(heartbeat, 1)
+    elsewhere = other.resolve(heartbeat, 1)
     assert later is not None
     assert elsewhere is not None
     assert (seen.handle, later.handle, elsewhere.handle) == (instead, instead, own)
@@ -80,7 +82,8 @@ def test_a_handler_can_have_its_own_decoder() -> None:
 
     table = DispatchTable()
     key = schema_of(HeartbeatRequest).key
-    endpoint, usual = table.resolve(key, 4), table.handler(key)
+    endpoint = table.resolve(key, 4)
+    usual = table.handler(key)
     assert endpoint is not None
     usual_decode = endpoint.decode
     table.set_handler(key, own)

@@ -33,13 +33,16 @@ def context(**services: Any) -> RequestContext:
 
 def test_quotas_remember_names_of_a_bounded_length() -> None:
     ctx = context()
-    ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
+    ctx.principal = "User:alice"
+    ctx.client_id = "x" * 30_000
     assert ctx.quota_identity == ("alice", "x" * 1000)
 
 
 def test_a_long_client_id_is_capped_in_its_meters_which_are_still_reused() -> None:
-    ctx, quotas = context(clock=SystemClock()), ClientQuotaManager(QuotaConfig())
-    ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
+    ctx = context(clock=SystemClock())
+    quotas = ClientQuotaManager(QuotaConfig())
+    ctx.principal = "User:alice"
+    ctx.client_id = "x" * 30_000
     meters = ctx.client(quotas)
     assert meters.quota_identity == ctx.quota_identity
     assert ctx.client(quotas) is meters

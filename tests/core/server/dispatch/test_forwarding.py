@@ -44,10 +44,13 @@ ALICE = b"\0\0\x05User\x06alice\0\0"  # version 0; compact texts; no token; no t
 
 def cluster() -> tuple[Node, RequestContext, DirectChannel]:
     """The active controller, what a client of another broker is there, and the way between them."""
-    active, other = started(), started()
+    active = started()
+    other = started()
     other.controller.writer.follow(5, 1)
     client = context(other)
-    client.principal, client.client_host, client.client_id = "User:alice", "10.0.0.7", "app"
+    client.principal = "User:alice"
+    client.client_host = "10.0.0.7"
+    client.client_id = "app"
     channel = DirectChannel(context(active), active.log.sync)
     client.services.to_controller = channel
     return active, client, channel
@@ -88,7 +91,8 @@ def test_the_active_controller_does_not_forward() -> None:
 
 
 def test_other_requests_stay_where_they_came() -> None:
-    plain, table = DispatchTable(), DispatchTable()
+    plain = DispatchTable()
+    table = DispatchTable()
     install_forwarding(table)
     changed = {key for key in table.apis if table.handler(key) is not plain.handler(key)}
     assert changed == {key for key, api in APIS.items() if api.forwarded and key in table.apis} - PARTLY_FORWARDED
@@ -130,7 +134,8 @@ def opened(answer: Any, active: Node) -> CreateTopicsResponse:
 def test_the_quotas_of_clients_count_behind_a_broker() -> None:
     """Controllers' listeners hold no node back, but clients may make only so many partitions."""
     active = started()
-    there, clients = context(active), context(active)
+    there = context(active)
+    clients = context(active)
     limits = {frozenset({("user", "alice")}): {"controller_mutation_rate": 0.0001}}
     quotas = ClientQuotaManager(QuotaConfig())
     quotas.update(limits)
@@ -147,7 +152,8 @@ def test_the_quotas_of_clients_count_behind_a_broker() -> None:
 
 def test_topics_are_made_automatically_in_the_name_of_the_client() -> None:
     active, client, channel = cluster()
-    client.services.answer_cache, client.services.advertised = ResponseCache(), {}
+    client.services.answer_cache = ResponseCache()
+    client.services.advertised = {}
     request = MetadataRequest([MetadataRequestTopic(name="t")], allow_auto_topic_creation=True)
     assert isinstance(metadata(client, request, 12), Pending)
     assert "t" in active.controller.image.topics_by_name

@@ -50,7 +50,9 @@ def test_unpopular_responses_cannot_fill_the_cache(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_change_of_acls_empties_the_cache() -> None:
-    cache, before, after = ResponseCache(), object(), object()
+    cache = ResponseCache()
+    before = object()
+    after = object()
     assert cache.get(IMAGE, before, "q") is None
     cache.put("q", b"answer", popular=True)
     cache.share("mine", b"answer")

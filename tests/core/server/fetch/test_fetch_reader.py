@@ -178,7 +178,8 @@ def test_a_follower_that_is_throttled_gets_nothing_for_a_while_unless_it_is_in_s
     simulation.controller.rates[LEADER_RATE] = "100"
     simulation.cut_off = set()
     simulation.controller.unfence(3)
-    begun, behind = simulation.clock.monotonic_ms(), simulation.nodes[3].log.size
+    begun = simulation.clock.monotonic_ms()
+    behind = simulation.nodes[3].log.size
     missing = simulation.leader.log.size - behind
     simulation.heal()
     assert simulation.clock.monotonic_ms() - begun > (missing - simulation.replication.fetch_max_bytes) * 1000 // 100

@@ -22,7 +22,8 @@ class Copier:
     """A follower that asks again for what follows its last answer. Now and then it says something wrong."""
 
     def __init__(self, simulation: Simulation, id: int, dice: Random) -> None:
-        self.leader, self.dice = simulation.leader, dice
+        self.leader = simulation.leader
+        self.dice = dice
         self.state = ReplicaState(id, simulation.controller.epochs[id])
         self.session = self.epoch = 0
         self.offset = self.leader.log.end_offset
@@ -30,7 +31,8 @@ class Copier:
         self.waits = False
 
     def ask(self, log_start: int) -> None:
-        log, dice = self.leader.log, self.dice
+        log = self.leader.log
+        dice = self.dice
         epoch = log.leader_epochs.latest
         part = FetchPartition(0, epoch, self.offset, epoch, log_start, 1 << 20)
         if dice.random() < 0.1:

@@ -116,13 +116,17 @@ def test_bad_requests_are_rejected(broker: InProcessBroker) -> None:
 
 
 def test_extreme_queries_are_answered(broker: InProcessBroker) -> None:
-    random, numbers = Random(1), [0, 1, 2, (1 << 63) - 1]
+    random = Random(1)
+    numbers = [0, 1, 2, (1 << 63) - 1]
     with broker.connect() as wire:
         create(wire, "extreme")
         append(wire, produce("extreme", "a", 0, 3))
         for _ in range(100):
-            key, id = random.choice([b"a", b"", b"\xff" * 5000]), random.choice([b"", b"\xff" * 300])
-            after, upto, limit = random.choice(numbers), random.choice([-5, *numbers]), random.choice([0, 2**31 - 1])
+            key = random.choice([b"a", b"", b"\xff" * 5000])
+            id = random.choice([b"", b"\xff" * 300])
+            after = random.choice(numbers)
+            upto = random.choice([-5, *numbers])
+            limit = random.choice([0, 2**31 - 1])
             query = StreamQueryData(key, after, upto, limit, random.random() < 0.5, id)
             response = wire.call(fetch("extreme", query, max_bytes=random.choice([-1, 1])), FetchResponse, V)
             assert response.stream_results == [StreamResult(0, 3 if key == b"a" else 0)]

@@ -18,7 +18,8 @@ from tests.support.wire.transactional_producer import Producer, errors
 
 @pytest.mark.parametrize("version", range(4))
 def test_partitions_come_into_a_transaction(wire: Wire, version: int) -> None:
-    topic, me = new_topic(wire, 2), Producer(wire.call, new_name())
+    topic = new_topic(wire, 2)
+    me = Producer(wire.call, new_name())
     me.begin()
     assert errors(me.add(topic.name, 0, 1, version=version)) == [0, 0]
     (described,) = me.describe().topics
@@ -29,7 +30,8 @@ def test_partitions_come_into_a_transaction(wire: Wire, version: int) -> None:
 
 
 def test_an_unknown_partition_keeps_the_others_out(wire: Wire) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     assert errors(me.add(topic.name, 0, 7)) == [
         ErrorCode.OPERATION_NOT_ATTEMPTED,
@@ -40,7 +42,8 @@ def test_an_unknown_partition_keeps_the_others_out(wire: Wire) -> None:
 
 @pytest.mark.parametrize("verify_only", [False, True])
 def test_a_topic_with_another_id_is_unknown(wire: Wire, verify_only: bool) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name)
     for topic_id, error in ((new_topic(wire).id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), (topic.id, ErrorCode.NONE)):
@@ -51,7 +54,8 @@ def test_a_topic_with_another_id_is_unknown(wire: Wire, verify_only: bool) -> No
 
 
 def test_verify_only_reports_partitions_outside_the_transaction(wire: Wire) -> None:
-    topic, me = new_topic(wire, 2), Producer(wire.call, new_name())
+    topic = new_topic(wire, 2)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name, 0)
     asked = AddPartitionsToTxnTransaction(

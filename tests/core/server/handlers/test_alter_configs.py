@@ -16,7 +16,8 @@ from moldau.core.server.handlers.alter_configs import alter_configs
 from tests.support.metadata.handler_context import answer, context, started
 from tests.support.metadata.manual_log import Node
 
-TOPIC, BROKER = 2, 4
+TOPIC = 2
+BROKER = 4
 
 
 @pytest.fixture

@@ -12,7 +12,8 @@ from tests.support.metadata.handler_context import answer, context, started
 def test_the_version_says_how_replicas_are_named() -> None:
     node = joined(started(), 2, 3)
     answer(node, node.controller.create_topics([NewTopic("t", assignments=[(0, [2, 3])])]))
-    topic, epoch = node.controller.image.topics_by_name["t"].id, node.controller.image.brokers[2].epoch
+    topic = node.controller.image.topics_by_name["t"].id
+    epoch = node.controller.image.brokers[2].epoch
     request = AlterPartitionRequest(2, epoch, [AlteredTopic(topic, [AlteredPartition(0, new_isr=[2])])])
     told = answer(node, alter_partition(context(node), request, 2))
     assert told.topics[0].partitions[0].isr == [2]

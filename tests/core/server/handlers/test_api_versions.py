@@ -39,7 +39,8 @@ def test_old_librdkafka_finds_the_produce_version_that_keeps_its_compression(wir
 
 
 def test_features_are_reported_from_version_3_on(wire: Wire, oracle: bool) -> None:
-    third, fourth = ask(wire, 3), ask(wire, 4)
+    third = ask(wire, 3)
+    fourth = ask(wire, 4)
     assert [feature.name for feature in third.supported_features] == ["metadata.version"]
     names = {feature.name for feature in fourth.supported_features}
     assert {"metadata.version", "kraft.version"} <= names

@@ -16,7 +16,8 @@ from tests.support.metadata.handler_context import answer, context, started
 def test_a_replica_is_assigned_to_its_directory() -> None:
     node = started()
     answer(node, node.controller.create_topics([NewTopic("t", 1, 1)]))
-    topic, home = node.controller.image.topics_by_name["t"].id, node.identity.directory_ids[0]
+    topic = node.controller.image.topics_by_name["t"].id
+    home = node.identity.directory_ids[0]
     placed = [PlacedDirectory(home, [PlacedTopic(topic, [PlacedPartition(0)])])]
     request = AssignReplicasToDirsRequest(1, node.controller.broker_epoch, placed)
     told = answer(node, assign_replicas_to_dirs(context(node), request, 0))

@@ -39,7 +39,8 @@ def delete(wire: Wire, *groups: str, version: int = 2) -> dict[str, int]:
 
 @pytest.mark.parametrize("version", range(3))
 def test_groups_go_with_their_offsets(wire: Wire, teller: TranscriptRecorder, version: int) -> None:
-    simple, left = new_group(), new_group()
+    simple = new_group()
+    left = new_group()
     teller.commit(8, simple, (teller.topic, 0, 5, "m"), (teller.topic, 1, 6, ""))
     member = teller.enter(5, left).member_id
     teller.sync(4, left, 1, member, assignments={member: b"all"})

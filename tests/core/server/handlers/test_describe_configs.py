@@ -19,7 +19,8 @@ from moldau.core.server.handlers.describe_configs import describe_configs
 from tests.support.metadata.handler_context import context, started
 from tests.support.metadata.manual_log import Node
 
-TOPIC, BROKER = 2, 4
+TOPIC = 2
+BROKER = 4
 
 
 @pytest.fixture

@@ -27,7 +27,8 @@ def ask(wire: Wire, *asked: tuple[str, list[int]]) -> list[tuple[str, list[Parti
 
 
 def test_each_producer_is_described_by_its_newest_batch(wire: Wire) -> None:
-    topic, now = new_topic(wire, 2), int(time.time() * 1000)
+    topic = new_topic(wire, 2)
+    now = int(time.time() * 1000)
     for batch in (
         make_batch([b"a", b"b"], timestamp=now, sender=Sender(7001, 0, 0)),
         make_batch([b"c", b"d", b"e"], timestamp=now - 5000, step_ms=3, sender=Sender(7001, 0, 2)),
@@ -45,7 +46,8 @@ def test_each_producer_is_described_by_its_newest_batch(wire: Wire) -> None:
 
 
 def test_unknown_and_invalid_topics_get_their_errors(wire: Wire) -> None:
-    topic, nothing = new_topic(wire), new_name()
+    topic = new_topic(wire)
+    nothing = new_name()
     bad = (
         "Topic name is invalid: 'a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
     )

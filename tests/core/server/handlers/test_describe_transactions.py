@@ -16,7 +16,8 @@ from tests.support.wire.transactional_producer import Producer
 
 
 def test_the_state_of_a_transactional_id_is_described(wire: Wire) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin(timeout_ms=12_345)
     state = me.describe()
     assert (state.error_code, state.transaction_state, state.transaction_start_time_ms) == (0, "Empty", -1)

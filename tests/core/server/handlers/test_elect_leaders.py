@@ -10,7 +10,8 @@ from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, Ele
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_name, new_topic
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 NOT_NEEDED = (84, "Leader election not needed for topic partition.")
 
 Told = list[tuple[str, list[tuple[int, int, str | None]]]]
@@ -35,7 +36,8 @@ def ask(
 
 @pytest.mark.parametrize(("version", "kind"), [(0, PREFERRED), (1, PREFERRED), (1, UNCLEAN), (2, UNCLEAN)])
 def test_a_single_node_responds_election_not_needed(wire: Wire, version: int, kind: int) -> None:
-    topic, nothing = new_topic(wire, 2).name, new_name()
+    topic = new_topic(wire, 2).name
+    nothing = new_name()
     assert ask(wire, [(topic, [0, 9]), (nothing, [0]), (topic, [1]), (topic, [])], kind, version=version) == (
         0,
         [

@@ -23,7 +23,8 @@ def seen(wire: Wire, topic: Topic) -> tuple[int, int, int]:
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("version", [0, 4, 5])
 def test_a_transaction_ends_with_its_commit_or_abort_marker(wire: Wire, version: int, *, commit: bool) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     before = me.id, me.epoch
     if version < 5:

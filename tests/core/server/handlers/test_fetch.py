@@ -178,7 +178,8 @@ def test_a_fetch_without_wait_time_still_gets_records_acknowledged_with_acks_1(
         if session:
             request.session_epoch = 0
             request.session_id = other.call(request, FetchResponse, 12).session_id
-            request.session_epoch, request.topics = 1, []
+            request.session_epoch = 1
+            request.topics = []
             assert request.session_id > 0
         held.files.hold()
         assert produce(held.wire, topic, SMALL, acks=1).error_code == 0

@@ -18,7 +18,10 @@ from moldau.core.server.handlers.incremental_alter_configs import incremental_al
 from tests.support.metadata.handler_context import answer, context, started
 from tests.support.metadata.manual_log import Node
 
-TOPIC, BROKER, LOGGER, GROUP = 2, 4, 8, 32
+TOPIC = 2
+BROKER = 4
+LOGGER = 8
+GROUP = 32
 
 
 @pytest.fixture

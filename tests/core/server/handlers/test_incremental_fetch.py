@@ -59,11 +59,14 @@ class Reader:
     """The reader's side of a session on one topic."""
 
     def __init__(self, wire: Wire, topic: Topic, *offsets: int, version: int = VERSION) -> None:
-        self.wire, self.topic, self.version = wire, topic, version
+        self.wire = wire
+        self.topic = topic
+        self.version = version
         asked = [fetch_partition(index, offset) for index, offset in enumerate(offsets or (0,))]
         self.first = seen(wire.call(self._request(0, 0, asked), FetchResponse, version))
         assert self.first.code == 0
-        self.id, self.epoch = self.first.session_id, 1
+        self.id = self.first.session_id
+        self.epoch = 1
         assert self.id > 0
 
     def send(self, *asked: FetchPartition, gone: tuple[int, ...] = (), **more: Any) -> int:
@@ -220,7 +223,8 @@ def test_names_and_ids_do_not_mix(wire: Wire, topic: Topic) -> None:
         reader = Reader(wire, topic, 1, version=made)
         reader.version = used
         assert reader.take(reader.send()) == Answer(int(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR), 0, [])
-        reader.version, reader.epoch = made, 1
+        reader.version = made
+        reader.epoch = 1
         assert reader.ask() == []
 
 
@@ -231,7 +235,8 @@ def test_epoch_0_makes_a_new_session_and_minus_1_none(wire: Wire, topic: Topic) 
     assert reader.take(reader.send()).code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     final = fetch_request(topic, session_id=again.session_id, session_epoch=-1)
     assert seen(wire.call(final, FetchResponse, VERSION)) == Answer(0, 0, [(0, 0, 1, len(SMALL))])
-    reader.id, reader.epoch = again.session_id, 1
+    reader.id = again.session_id
+    reader.epoch = 1
     assert reader.take(reader.send()).code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
@@ -486,7 +491,9 @@ class Followed:
 
     def _fetch(self, topics: list[FetchTopic], wait_ms: int, session: int = 0) -> None:
         request = FetchRequest(topics=topics, session_id=session, session_epoch=self._epoch, max_wait_ms=wait_ms)
-        request.replica_state, request.min_bytes, request.max_bytes = ReplicaState(2, -1), 1, 1 << 20
+        request.replica_state = ReplicaState(2, -1)
+        request.min_bytes = 1
+        request.max_bytes = 1 << 20
         self.leader.handle(request, self.answers.append)
         self._epoch += 1
 
@@ -559,7 +566,8 @@ def test_a_follower_of_a_lone_producer_does_not_wait_for_company() -> None:
 def test_a_follower_that_fetched_before_the_topic_existed_is_tracked() -> None:
     simulation = Simulation(1)
     simulation.heal()
-    leader, answers = simulation.leader, list[FetchResponse]()
+    leader = simulation.leader
+    answers = list[FetchResponse]()
     state = ReplicaState(2, simulation.controller.epochs[2])
     later = TopicImage("later", bytes(range(1, 17)), (simulation.controller.state,))
 
@@ -571,7 +579,8 @@ def test_a_follower_that_fetched_before_the_topic_existed_is_tracked() -> None:
     ask(later.id, session_id=answers[0].session_id, session_epoch=1, max_wait_ms=500)
     image = leader.image
     assert image is not None
-    by_name, by_id = {**image.topics_by_name, later.name: later}, {**image.topics_by_id, later.id: later}
+    by_name = {**image.topics_by_name, later.name: later}
+    by_id = {**image.topics_by_id, later.id: later}
     leader.see(replace(image, topics_by_name=by_name, topics_by_id=by_id))
     simulation.pass_time(600)
     leader.turn()
@@ -586,7 +595,9 @@ def test_positions_count_for_the_epoch_in_which_a_follower_registers_anew() -> N
     """Its next requests name no position: none has changed."""
     simulation = Simulation(1)
     simulation.heal()
-    leader, answers, epoch = simulation.leader, list[FetchResponse](), simulation.controller.epochs[2]
+    leader = simulation.leader
+    answers = list[FetchResponse]()
+    epoch = simulation.controller.epochs[2]
 
     def ask(registered: int, **more: Any) -> None:
         state = ReplicaState(2, registered)
@@ -623,7 +634,9 @@ def test_an_old_request_that_comes_late_does_not_set_a_follower_back() -> None:
     """Its next requests name no position: none has changed since the session began."""
     simulation = Simulation(1)
     simulation.heal()
-    leader, answers, epoch = simulation.leader, list[FetchResponse](), simulation.controller.epochs[2]
+    leader = simulation.leader
+    answers = list[FetchResponse]()
+    epoch = simulation.controller.epochs[2]
     partition = leader.partition
     assert partition is not None
     assert partition.in_sync is not None
@@ -656,7 +669,8 @@ def test_a_waiting_session_is_told_when_the_broker_loses_leadership(
 ) -> None:
     simulation = Simulation(1)
     simulation.heal()
-    leader, answers = simulation.leader, list[FetchResponse]()
+    leader = simulation.leader
+    answers = list[FetchResponse]()
     state = simulation.controller.state
     part = fetch_partition(0, leader.log.end_offset, current_leader_epoch=state.leader_epoch)
 

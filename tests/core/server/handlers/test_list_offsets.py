@@ -173,7 +173,8 @@ def test_leader_epochs_are_checked(wire: Wire, topic: Topic, version: int) -> No
 
 
 def test_a_partition_named_twice_is_an_error_said_once(wire: Wire, topic: Topic) -> None:
-    once, twice = ListOffsetsPartition(1, -1, LATEST), ListOffsetsPartition(0, -1, LATEST)
+    once = ListOffsetsPartition(1, -1, LATEST)
+    twice = ListOffsetsPartition(0, -1, LATEST)
     wanted = {topic.name: {0: refused(ErrorCode.INVALID_REQUEST), 1: Seen(0, -1, 0)}}
     assert ask(wire, ListOffsetsTopic(topic.name, [twice, once, twice])) == wanted
     assert ask(wire, ListOffsetsTopic(topic.name, [twice]), ListOffsetsTopic(topic.name, [once, twice])) == wanted
@@ -270,7 +271,8 @@ def test_a_restart_raises_the_epoch_before_any_append(tmp_path: Path, oracle: bo
     if oracle:
         pytest.skip("restarts a broker of ours")
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
-        full, empty = new_topic(wire), new_topic(wire)
+        full = new_topic(wire)
+        empty = new_topic(wire)
         produce(wire, full, make_batch())
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         epoch = offset_at(wire, full, LATEST).epoch

@@ -140,7 +140,8 @@ def test_operations_are_told_when_asked_for(wire: Wire, topic: Topic) -> None:
 
 @pytest.mark.parametrize("version", [12, 13])
 def test_topics_are_looked_up_by_id(wire: Wire, topic: Topic, version: int) -> None:
-    found, unknown = Seen(0, topic.name, topic.id, 2), bytes(range(16))
+    found = Seen(0, topic.name, topic.id, 2)
+    unknown = bytes(range(16))
     assert ask(wire, [by_id(topic.id)], version) == [found]
     assert ask(wire, [by_id(topic.id, "absent")], version) == [found], "the id counts"
     assert ask(wire, [by_id(topic.id), by_id(topic.id)], version) == [found]
@@ -200,7 +201,8 @@ def test_no_topic_is_made_against_the_clients_will(wire: Wire) -> None:
 
 
 def test_a_topic_requested_by_id_is_not_auto_created(wire: Wire) -> None:
-    name, unknown = new_name(), bytes(range(16))
+    name = new_name()
+    unknown = bytes(range(16))
     assert ask(wire, [by_id(unknown, name)], allow_auto_topic_creation=True) == [Seen(100, None, unknown)]
     assert ask(wire, named(name)) == [Seen(3, name)]
 

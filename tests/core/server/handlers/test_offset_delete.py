@@ -20,7 +20,8 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.group_transcript import TranscriptRecorder
 from tests.support.wire.simple_requests import new_name, new_topic
 
-READ, UNKNOWN = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+READ = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 Told = tuple[int, list[tuple[str, list[tuple[int, int]]]]]
 
@@ -60,7 +61,8 @@ class Story(NamedTuple):
 
 @pytest.fixture
 def story(shared: Reachable, wire: Wire) -> Iterator[Story]:
-    t, u = new_topic(wire, 2), new_topic(wire, 1)
+    t = new_topic(wire, 2)
+    u = new_topic(wire, 1)
     teller = TranscriptRecorder(shared.host, shared.port, t.name, t.id)
     teller.find(4, "any")
     teller.wait_for_all_shards()
@@ -80,7 +82,10 @@ def test_an_unknown_or_empty_group_id_fails_the_request(story: Story) -> None:
 
 
 def test_offsets_of_a_group_without_members_are_deleted(story: Story) -> None:
-    group, t, u, nothing = new_group(), story.t, story.u, new_name()
+    group = new_group()
+    t = story.t
+    u = story.u
+    nothing = new_name()
     story.teller.commit(8, group, (t, 0, 5, "m"), (t, 1, 6, ""), (u, 0, 7, ""))
     assert story.delete(group, (t, [0, 9, -1, 0]), (nothing, [0, 1])) == (
         0,
@@ -96,7 +101,10 @@ def test_offsets_of_a_group_without_members_are_deleted(story: Story) -> None:
 
 
 def test_offsets_of_subscribed_topics_cannot_be_deleted(story: Story) -> None:
-    teller, group, t, u = story.teller, new_group(), story.t, story.u
+    teller = story.teller
+    group = new_group()
+    t = story.t
+    u = story.u
     member = teller.enter(5, group, protocols=story.subscription(t)).member_id
     assert story.delete(group, (t, [0]), (u, [0])) == (0, [(t, [(0, READ)]), (u, [(0, 0)])])
     teller.sync(4, group, 1, member, assignments={member: b"all"})
@@ -118,7 +126,9 @@ def test_offsets_of_subscribed_topics_cannot_be_deleted(story: Story) -> None:
 
 
 def test_groups_of_other_types_or_with_unreadable_subscriptions_keep_their_offsets(story: Story) -> None:
-    teller, connect, rubbish = story.teller, new_group(), new_group()
+    teller = story.teller
+    connect = new_group()
+    rubbish = new_group()
     member = teller.enter(5, connect, kind="connect").member_id
     assert story.delete(connect, (story.t, [0]), ("nothing", [1])) == (ErrorCode.NON_EMPTY_GROUP, [])
     teller.leave(3, connect, (member, None))

@@ -75,7 +75,8 @@ def test_the_brokers_time_is_told_where_the_topic_asks_for_it(wire: Wire) -> Non
 
 
 def test_several_partitions_are_answered_each(wire: Wire) -> None:
-    topic, other = new_topic(wire, 3), new_topic(wire)
+    topic = new_topic(wire, 3)
+    other = new_topic(wire)
     parts = [PartitionProduceData(index, BATCH) for index in (2, 0, 7)]
     answer = dict(
         ask(
@@ -92,7 +93,8 @@ def test_several_partitions_are_answered_each(wire: Wire) -> None:
 
 def test_a_partition_named_twice_gets_the_last_batch_and_one_answer(wire: Wire) -> None:
     topic = new_topic(wire, 2)
-    single, double = PartitionProduceData(0, BATCH), PartitionProduceData(0, make_batch([b"b", b"c"]))
+    single = PartitionProduceData(0, BATCH)
+    double = PartitionProduceData(0, make_batch([b"b", b"c"]))
     assert ask(wire, TopicProduceData(topic.name, topic.id, [single, double])) == [(topic.name, [Outcome(0, 0, -1, 0)])]
     assert fetch_one(wire, topic).high_watermark == 2
     first = TopicProduceData(topic.name, topic.id, [single])
@@ -127,7 +129,8 @@ def test_unknown_topics_and_partitions_get_their_error_codes(wire: Wire) -> None
         assert outcome(refused.partition_responses[0]) == Outcome(ErrorCode.UNKNOWN_TOPIC_ID)
 
 
-INVALID, CORRUPT = ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE
+INVALID = ErrorCode.INVALID_RECORD
+CORRUPT = ErrorCode.CORRUPT_MESSAGE
 
 REFUSED = {
     # What is no batch of the right format is refused before the log is asked: no log start.
@@ -191,7 +194,8 @@ def test_topic_limits_on_size_and_timestamps_are_enforced(wire: Wire) -> None:
 
 
 def test_zstd_is_refused_before_version_7(wire: Wire, oracle: bool) -> None:
-    topic, batch = new_topic(wire), make_batch(attributes=4)
+    topic = new_topic(wire)
+    batch = make_batch(attributes=4)
     assert sent(wire, topic, batch, 6) == Outcome(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
     if not oracle:  # which decompresses it, and this one is none
         assert sent(wire, topic, batch, 7).code == 0
@@ -432,8 +436,10 @@ def test_a_batch_behind_one_that_was_refused_gets_its_error(held: Held, topics: 
 def test_the_first_tick_does_not_forget_a_rejected_batch(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr("moldau.core.server.ticker.INTERVAL_MS", 3_600_000)
     with Held(tmp_path) as held:
-        topic, broker = new_topic(held.wire), held.broker.broker
-        log, refusal = broker.replicas.by_name[topic.name][0].log, Refusal(ErrorCode.NOT_ENOUGH_REPLICAS)
+        topic = new_topic(held.wire)
+        broker = held.broker.broker
+        log = broker.replicas.by_name[topic.name][0].log
+        refusal = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS)
         held.broker.on_loop(lambda: log.reject_appends(refusal))
         assert produce(held.wire, topic, numbered(1, 0, 0)).error_code == refusal.code
         held.broker.on_loop(lambda: log.reject_appends(None))

@@ -30,7 +30,9 @@ def position(wire: Wire, group: str, topic: str, *, stable: bool = False) -> tup
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("version", [0, 3, 5, *only_in_prove(1, 2, 4)])
 def test_positions_wait_for_the_marker(wire: Wire, version: int, *, commit: bool) -> None:
-    topic, group, me = new_topic(wire).name, new_name(), Producer(wire.call, new_name())
+    topic = new_topic(wire).name
+    group = new_name()
+    me = Producer(wire.call, new_name())
     me.begin()
     me.group_ready(group)
     if version < 5:
@@ -44,7 +46,9 @@ def test_positions_wait_for_the_marker(wire: Wire, version: int, *, commit: bool
 
 
 def test_offsets_of_a_group_that_was_not_added_are_rejected(wire: Wire) -> None:
-    topic, group, me = new_topic(wire).name, new_name(), Producer(wire.call, new_name())
+    topic = new_topic(wire).name
+    group = new_name()
+    me = Producer(wire.call, new_name())
     me.begin()
     me.group_ready(group)
     assert errors(me.commit_offset(group, topic, 5, version=3)) == [ErrorCode.INVALID_TXN_STATE]

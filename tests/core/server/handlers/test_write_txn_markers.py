@@ -24,7 +24,8 @@ def write(wire: Wire, me: Producer, topic: str, *partitions: int, coordinator: i
 
 
 def test_a_transaction_ends_in_a_partition(wire: Wire) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name)
     me.produce(topic, b"a")
@@ -35,7 +36,8 @@ def test_a_transaction_ends_in_a_partition(wire: Wire) -> None:
 
 def test_markers_of_one_producer_are_answered_together(wire: Wire) -> None:
     """Apache Kafka's coordinator sends several when it tries again, and reads one answer for each producer."""
-    places, me = [new_topic(wire), new_topic(wire)], Producer(wire.call, new_name())
+    places = [new_topic(wire), new_topic(wire)]
+    me = Producer(wire.call, new_name())
     me.begin()
     for place in places:
         me.add(place.name)
@@ -50,7 +52,8 @@ def test_markers_of_one_producer_are_answered_together(wire: Wire) -> None:
 
 def test_a_late_marker_does_not_end_the_next_transaction(wire: Wire) -> None:
     """By KIP-890 that one's end has the epoch in which the next transaction is written."""
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.produce(topic, b"a", version=12)
     late = WritableTxnMarker(me.id, me.epoch, True, [WritableTxnMarkerTopic(topic.name, [0])], 0, 2)
@@ -60,7 +63,8 @@ def test_a_late_marker_does_not_end_the_next_transaction(wire: Wire) -> None:
 
 
 def test_an_older_epoch_ends_nothing(wire: Wire) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.begin()
     me.add(topic.name)

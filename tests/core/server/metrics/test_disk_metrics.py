@@ -18,7 +18,8 @@ def test_size_and_free_space_are_exported_for_each_existing_directory(tmp_path: 
 
 def test_cleaner_statistics_are_exported_under_kafka_names() -> None:
     stats = CleanerStats(rounds=3, failures=1, uncleanable=1, last_ms=2500, last_map_used=0.5, last_recopy=0.123456)
-    stats.dirtiest, stats.looked_ms = 0.75, 1000
+    stats.dirtiest = 0.75
+    stats.looked_ms = 1000
     page = Samples("".join(compaction(stats, 4000)))
     assert page.get("kafka_log_logcleanermanager_max_dirty_percent") == 75
     assert page.get("kafka_log_logcleanermanager_time_since_last_run_ms") == 3000

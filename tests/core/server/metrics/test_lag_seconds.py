@@ -54,7 +54,8 @@ def ages_of(ages: LagSecondsMetrics, positions: list[GroupOffset]) -> dict[int, 
 
 
 def test_a_stalled_position_is_looked_up_once_and_one_without_lag_never(monkeypatch: pytest.MonkeyPatch) -> None:
-    lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
+    lookups = Lookups(monkeypatch)
+    ages = LagSecondsMetrics(NoLeaders())
     positions = [position(0, 5, 1), position(1, 7, 0), position(2, 7, None), position(3, 0, 1)]
     assert ages_of(ages, positions) == {0: 9995, 1: 0}
     assert ages_of(ages, positions[:2]) == {0: 9995, 1: 0}
@@ -65,7 +66,8 @@ def test_a_stalled_position_is_looked_up_once_and_one_without_lag_never(monkeypa
 
 
 def test_lookups_per_scrape_are_bounded_and_rotate_over_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
-    lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
+    lookups = Lookups(monkeypatch)
+    ages = LagSecondsMetrics(NoLeaders())
     count = 3 * LOOK_UPS_MAX - 10
     for page in range(1, 4):
         found = ages_of(ages, [position(index, page, 1) for index in range(count)])
@@ -92,7 +94,8 @@ def test_the_time_of_a_remote_partition_is_requested_from_its_leader() -> None:
         asked.extend(positions)
         return answer
 
-    behind, elsewhere = position(0, 1000, 5), position(1, 4, 1)._replace(replica=None)
+    behind = position(0, 1000, 5)
+    elsewhere = position(1, 4, 1)._replace(replica=None)
     pieces = LagSecondsMetrics(SimpleNamespace(times=times)).pieces([behind, elsewhere], NOW_MS)
     text = []
     for piece in pieces:

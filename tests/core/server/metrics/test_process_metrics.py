@@ -25,7 +25,8 @@ def test_process_metrics_report_build_cpu_and_memory() -> None:
 
 
 def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> None:
-    process, before = ProcessMetrics("uvloop"), list(gc.callbacks)
+    process = ProcessMetrics("uvloop")
+    before = list(gc.callbacks)
 
     def pauses() -> float:
         return Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_count")

@@ -24,7 +24,8 @@ from tests.support.log.log_batches import make_batch
 from tests.support.manual_clock import ManualClock
 from tests.support.wire.simple_requests import new_topic, produce
 
-RATE, THROTTLE = "kafka_server_quota_byte_rate", "kafka_server_quota_throttle_time"
+RATE = "kafka_server_quota_byte_rate"
+THROTTLE = "kafka_server_quota_throttle_time"
 ALICE = {"resource": "Produce", "user": "alice", "clientId": ""}
 
 

@@ -12,7 +12,8 @@ from tests.support.brokers.in_process import InProcessBroker
 def test_it_names_threads_tasks_and_directories(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as running:
         state = running.on_loop(running.broker.state)
-    threads, directories = state["threads"], state["directories"]
+    threads = state["threads"]
+    directories = state["directories"]
     assert isinstance(threads, dict)
     assert isinstance(directories, list)
     assert any(name.startswith("broker ") for name in threads)

@@ -108,7 +108,8 @@ def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: 
 
 @pytest.mark.prove
 def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> None:
-    cluster, leaders_port = ThreadedCluster(tmp_path), free_port()
+    cluster = ThreadedCluster(tmp_path)
+    leaders_port = free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"
 
     def under_replicated() -> float:
@@ -146,7 +147,8 @@ def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Pa
 def test_the_broker_serves_requests_between_the_pieces_of_a_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sample, all_pieces = "kafka_log_log_size{", MetricsExporter.pieces
+    sample = "kafka_log_log_size{"
+    all_pieces = MetricsExporter.pieces
     samples_per_piece: list[int] = []
     produced = threading.Event()
 

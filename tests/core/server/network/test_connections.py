@@ -167,7 +167,8 @@ class Soon:
         self.calls.append(call)
 
     def turn(self) -> None:
-        calls, self.calls = self.calls, []
+        calls = self.calls
+        self.calls = []
         for call in calls:
             call()
 
@@ -213,7 +214,8 @@ def test_the_last_descriptors_are_not_for_connections(monkeypatch: pytest.Monkey
 
 
 def test_a_tick_closes_overdue_connections() -> None:
-    fine, late = Member(), Member(why="it was silent")
+    fine = Member()
+    late = Member(why="it was silent")
     connections, _ = connections_of(fine, late)
     connections.tick(10)
     assert (fine.calls, late.calls) == (["asked at 10"], ["asked at 10", "closed"])

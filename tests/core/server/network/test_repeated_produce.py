@@ -76,7 +76,8 @@ def random_requests(rng: random.Random, topics: list[Topic]) -> Iterator[bytes]:
     sequences = dict.fromkeys((Place(topic, index) for topic in topics for index in range(-1, 3)), 0)
     for _ in range(40):
         topic, version, acks = rng.choice(topics), rng.randint(3, 13), rng.choice([1, -1])
-        client_id, producer_id = rng.choice(["", "a", "b", "c" * 200]), rng.choice([-1, -1, 7])
+        client_id = rng.choice(["", "a", "b", "c" * 200])
+        producer_id = rng.choice([-1, -1, 7])
         for _ in range(rng.randint(1, 30)):
             place = Place(topic, rng.choice([0, 1] * 20 + ([-1, 2] if producer_id < 0 else [])))
             producer = batches.Producer()
@@ -245,7 +246,8 @@ def test_a_recreated_topic_applies_its_own_rules(server: SessionServer, wire: Wi
 @pytest.mark.slow
 def test_a_tenant_writes_to_its_own_topic(tmp_path: Path, taken: list[bool]) -> None:
     with tenant_broker(tmp_path, {}) as site, site.wire("red/admin") as red, site.wire("root") as root:
-        own, namesake = new_topic(red, name="orders"), new_topic(root, name="orders")
+        own = new_topic(red, name="orders")
+        namesake = new_topic(root, name="orders")
         for offset in range(20):
             (response,) = red.call(produce_request(own, BATCH), ProduceResponse, 9).responses
             assert (response.name, response.partition_responses[0].base_offset) == ("orders", offset)

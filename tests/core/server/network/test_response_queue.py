@@ -66,7 +66,8 @@ class Rig:
 
     def turn(self) -> None:
         """The loop runs what it was asked to."""
-        calls, self.calls[:] = self.calls[:], []
+        calls = self.calls[:]
+        self.calls[:] = []
         for call in calls:
             call()
 
@@ -122,7 +123,9 @@ def test_responses_behind_a_pending_one_stay_queued() -> None:
 
 def test_responses_of_one_turn_are_sent_together() -> None:
     rig = Rig()
-    first, second, third = rig.wait(), rig.wait(), rig.wait()
+    first = rig.wait()
+    second = rig.wait()
+    third = rig.wait()
     first.complete(b"first")
     second.complete(b"second")
     assert rig.sink.sent == []

@@ -44,7 +44,8 @@ SETTINGS = {
     "listener.name.sasl_plaintext.scram-sha-512.connections.max.reauth.ms": str(SESSION_MS),
     "connection.failed.authentication.delay.ms": "50",
 }
-ALICE, WRONG = b"\0alice\0secret", b"\0alice\0wrong"
+ALICE = b"\0alice\0secret"
+WRONG = b"\0alice\0wrong"
 
 
 @pytest.fixture(scope="module")

@@ -67,7 +67,8 @@ def test_an_invalid_frame_size_closes_the_connection(server: SessionServer, star
     ids=lambda content: content.hex(),
 )
 def test_a_malformed_or_unsupported_request_closes_the_connection(server: SessionServer, frame_content: bytes) -> None:
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     # Behind a good request: its answer still comes.
     wire.send_bytes(struct.pack(">i", len(SMALL)) + SMALL + struct.pack(">i", len(frame_content)) + frame_content)
     assert answers(wire, 1) == [0]
@@ -78,7 +79,8 @@ def test_a_malformed_or_unsupported_request_closes_the_connection(server: Sessio
 @pytest.mark.parametrize("filler", [b"\0", b"a", b"\xff"])
 def test_nothing_is_read_of_what_lies_behind_a_frame(server: SessionServer, filler: bytes) -> None:
     """The shared buffer holds what others sent before."""
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     other.send_frame(SMALL + filler * 500)
     assert answers(other, 1) == [0]
     wire.send_frame(struct.pack(">hhih", 18, 0, 0, 5) + b"four")
@@ -112,7 +114,8 @@ def test_a_request_of_any_size_and_the_one_after_it_are_answered(server: Session
     wire = server.connect()
     topic = new_topic(wire, max_message_bytes=str(16 << 20))
     batch = make_batch([b"x" * size])
-    first, second = produce_request(topic, batch), ApiVersionsRequest("test", "1")
+    first = produce_request(topic, batch)
+    second = ApiVersionsRequest("test", "1")
     stream = b"".join(
         struct.pack(">i", len(content)) + content for content in (frame(first, 9, 1001), frame(second, 3, 1002))
     )
@@ -151,7 +154,8 @@ def test_one_connection_handles_a_bounded_number_of_requests_per_turn(
 
 
 def test_answers_behind_one_that_waits_come_after_it(server: SessionServer) -> None:
-    wire, writer = server.connect(), server.connect()
+    wire = server.connect()
+    writer = server.connect()
     topic = new_topic(writer)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
     behind = [api_versions(wire), wire.send(MetadataRequest([]), 1), api_versions(wire)]
@@ -164,8 +168,10 @@ def test_answers_behind_one_that_waits_come_after_it(server: SessionServer) -> N
 
 
 def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: SessionServer) -> None:
-    wire, writer = server.connect(), server.connect()
-    first_topic, second_topic = new_topic(writer), new_topic(writer)
+    wire = server.connect()
+    writer = server.connect()
+    first_topic = new_topic(writer)
+    second_topic = new_topic(writer)
     first = wire.send(fetch_request(first_topic, max_wait_ms=20_000), 12)
     second = wire.send(fetch_request(second_topic, max_wait_ms=20_000), 12)
     third = api_versions(wire)
@@ -181,7 +187,8 @@ def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: Sessi
 
 
 def test_reading_pauses_when_too_many_answers_are_held(tight: SessionServer) -> None:
-    wire, writer = tight.connect(), tight.connect()
+    wire = tight.connect()
+    writer = tight.connect()
     topic = new_topic(writer)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
     behind = [wire.send(MetadataRequest([]), 1) for _ in range(40)]
@@ -193,8 +200,10 @@ def test_reading_pauses_when_too_many_answers_are_held(tight: SessionServer) -> 
 
 
 def test_reading_pauses_when_held_answers_are_too_large(tight: SessionServer) -> None:
-    wire, writer = tight.connect(), tight.connect()
-    topic, wide = new_topic(writer), new_topic(writer, 50)
+    wire = tight.connect()
+    writer = tight.connect()
+    topic = new_topic(writer)
+    wide = new_topic(writer, 50)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
     asked = MetadataRequest([MetadataRequestTopic(name=wide.name)])
     behind = [wire.send(asked, 12) for _ in range(20)]
@@ -247,7 +256,8 @@ def test_a_failed_acks_0_closes_the_connection_after_earlier_responses(held: Ses
 
 
 def test_a_closing_connection_times_out_despite_a_waiting_fetch(server: SessionServer) -> None:
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     topic = new_topic(other)
     wire.send(fetch_request(topic, max_wait_ms=1 << 30), 12)
     wire.send_bytes(struct.pack(">i", -5))
@@ -264,7 +274,8 @@ def test_a_client_that_says_it_is_done_is_closed(server: SessionServer) -> None:
 
 
 def test_acks_0_before_the_end_is_taken(server: SessionServer) -> None:
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     topic = new_topic(other)
     wire.send(produce_request(topic, BATCH, acks=0), 9)
     wire.close()
@@ -325,7 +336,8 @@ def test_a_bug_in_a_handler_ends_one_request(
 def test_a_bug_in_a_codec_ends_one_connection(
     server: SessionServer, broken: Any, part: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     broken(18, 3, part, failing(RuntimeError("bug")))
     wire.send(ApiVersionsRequest("test", "1"), 3)
     assert wire.closed_by_broker()
@@ -334,7 +346,8 @@ def test_a_bug_in_a_codec_ends_one_connection(
 
 
 def test_a_bug_in_the_codec_of_a_waiting_answer_does_not_stop_the_log(held: SessionServer, broken: Any) -> None:
-    wire, other = held.connect(), held.connect()
+    wire = held.connect()
+    other = held.connect()
     topic = new_topic(other, 2)
     broken(0, 8, "encode", failing(RuntimeError("bug")))
     held.files.hold()

@@ -63,7 +63,8 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
 @pytest.mark.slow
 @on_both_loops
 def test_a_client_that_reads_no_responses_is_paused(server: SessionServer, wide: Topic) -> None:
-    wire, other = server.connect(), server.connect()
+    wire = server.connect()
+    other = server.connect()
     count = ask_without_reading(server, wire, wide)
     session = server.session_of(wire)
     assert session.has_unsent_responses
@@ -85,7 +86,8 @@ def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionSe
 
 @pytest.mark.slow
 def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) -> None:
-    wire, writer = server.connect(), server.connect()
+    wire = server.connect()
+    writer = server.connect()
     topic = new_topic(writer, max_message_bytes=str(16 << 20))
     for _ in range(3):
         produce(writer, topic, make_batch([b"x" * (5 << 20)]))
@@ -101,7 +103,8 @@ def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) 
 
 
 def test_an_exceeded_send_budget_closes_the_largest_holder(tight: SessionServer) -> None:
-    small, large = tight.connect(), tight.connect()
+    small = tight.connect()
+    large = tight.connect()
     wide = new_topic(small, 1000)
     one = tight.session_of(small)
     ask_without_reading(tight, small, wide)
@@ -261,7 +264,8 @@ def narrow(tmp_path: Path) -> Iterator[SessionServer]:
 
 def test_a_producer_faster_than_the_disk_is_slowed_and_not_rejected(narrow: SessionServer) -> None:
     """A refused batch would come again behind those that were sent since."""
-    wire, other = narrow.connect(), narrow.connect()
+    wire = narrow.connect()
+    other = narrow.connect()
     topic = new_topic(other)
     request = produce_request(topic, make_batch([b"x" * 500_000]))
     narrow.files.hold()

@@ -279,7 +279,8 @@ def test_a_start_says_what_is_wrong_with_a_certificate(site: Site, tmp_path: Pat
 
 
 def test_a_connection_ends_with_its_client_certificate(tmp_path: Path) -> None:
-    site, clock = Site(tmp_path), ManualClock(time.time_ns() // 1_000_000)
+    site = Site(tmp_path)
+    clock = ManualClock(time.time_ns() // 1_000_000)
     settings = site.settings(**{"ssl.client.auth": "requested", "connections.max.idle.ms": "-1"})
     with (
         InProcessBroker(tmp_path / "data", settings, clock=clock) as broker,

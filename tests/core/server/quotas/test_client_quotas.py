@@ -66,7 +66,8 @@ def test_clients_share_a_meter_according_to_the_quota_entity() -> None:
 
 def test_requests_count_their_bytes_and_their_time() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0, REQUEST: 1.0}})
-    alice, bob = client(quotas, *WHO), client(quotas, "bob", "app")
+    alice = client(quotas, *WHO)
+    bob = client(quotas, "bob", "app")
     begun = alice.begin(MetadataRequest(), 1000, 0)
     assert begun is not None
     assert begun[0] == 0

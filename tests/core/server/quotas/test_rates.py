@@ -27,7 +27,9 @@ def test_usage_older_than_the_window_is_forgotten() -> None:
 
 @given(st.lists(st.tuples(st.integers(1, 5000), st.integers(0, 3000)), min_size=1, max_size=50))
 def test_a_client_that_obeys_the_waits_stays_near_the_limit(uses: list[tuple[int, int]]) -> None:
-    rate, now, used = WindowedRate(11, 1000), 0, 0
+    rate = WindowedRate(11, 1000)
+    now = 0
+    used = 0
     for amount, pause in uses:
         rate.record(amount, now)
         used += amount
@@ -50,7 +52,8 @@ def test_a_bucket_may_be_overdrawn_and_fills_again() -> None:
 def test_the_fast_path_gives_the_same_waits_as_the_plain_one(
     steps: list[tuple[int, float]], samples: int, limit: float
 ) -> None:
-    quick, plain = WindowedRate(samples, 1000), WindowedRate(samples, 1000)
+    quick = WindowedRate(samples, 1000)
+    plain = WindowedRate(samples, 1000)
     now_ms = 0
     for passed_ms, amount in steps:
         now_ms += passed_ms

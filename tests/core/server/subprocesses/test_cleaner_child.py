@@ -45,7 +45,8 @@ def test_a_failed_job_is_reported_and_the_next_one_runs(tmp_path: Path) -> None:
     content = bytearray(rig.read(0))
     content[70] ^= 1
     rig.write(1000, LOG_SUFFIX, bytes(content))
-    broken, gone = rig.job(upto=2000), rig.job(directory="/nowhere")
+    broken = rig.job(upto=2000)
+    gone = rig.job(directory="/nowhere")
     reports = answers(b"no job\n" + encode_job(broken) + encode_job(gone) + good)
     assert [type(report) for report in reports] == [RoundFailed, RoundFailed, RoundFailed, GroupDone, RoundDone]
     assert [report.corrupt for report in reports if isinstance(report, RoundFailed)] == [True, True, False]

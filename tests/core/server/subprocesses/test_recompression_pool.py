@@ -30,7 +30,8 @@ HANGS = (sys.executable, "-c", "import time; time.sleep(100)")
 def on_loop(test: Callable[[], Awaitable[None]]) -> None:
     async def bounded() -> None:
         loop: Any = asyncio.get_running_loop()
-        execute, transports = loop.subprocess_exec, []
+        execute = loop.subprocess_exec
+        transports = []
 
         async def noted(*args: Any, **kwargs: Any) -> Any:
             transport, protocol = await execute(*args, **kwargs)

@@ -55,7 +55,8 @@ class Rig:
 
 @pytest.fixture(params=[uvloop, *only_in_prove(asyncio)], ids=["uvloop", "asyncio"])
 def rig(request, tmp_path, monkeypatch):
-    rig, send = Rig(request.param.new_event_loop(), tmp_path), ChildPipes.send
+    rig = Rig(request.param.new_event_loop(), tmp_path)
+    send = ChildPipes.send
     monkeypatch.setattr(ChildPipes, "send", lambda pipes, line: (rig.sent.append(pipes), send(pipes, line)))
     yield rig
     rig.processes.close()

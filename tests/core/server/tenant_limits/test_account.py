@@ -75,9 +75,12 @@ class Cluster:
 
 @pytest.mark.parametrize("seed", seed_range("storage_limit_seeds", test=6, prove=200))
 def test_storage_is_usable_up_to_the_limit_and_overshot_by_at_most_the_stated_amount(seed: int) -> None:
-    rng, limit, largest = random.Random(seed), 1_000_000, 2000
+    rng = random.Random(seed)
+    limit = 1_000_000
+    largest = 2000
     cluster = Cluster(TenantLimits(storage_bytes=limit))
-    busy, per_round = rng.sample(range(3), 1 + seed % 3), 10
+    busy = rng.sample(range(3), 1 + seed % 3)
+    per_round = 10
     for _ in range(60):
         for id in busy * per_round:
             before = sum(disk.stored for disk in cluster.disks)
@@ -93,7 +96,8 @@ def test_storage_is_usable_up_to_the_limit_and_overshot_by_at_most_the_stated_am
 
 def test_counts_include_the_brokers_that_respond() -> None:
     cluster = Cluster(TenantLimits(connections=3))
-    cluster.account(1).connections, cluster.account(2).connections = 2, 1
+    cluster.account(1).connections = 2
+    cluster.account(2).connections = 1
     cluster.exchange()
     assert "max.connections=3" in (cluster.account(0).connection_problem() or "")
     cluster.down.add(1)

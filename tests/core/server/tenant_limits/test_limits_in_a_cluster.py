@@ -21,7 +21,8 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, new_topic, produce, produce_request
 
 ADMIN = "red/admin"
-SMALL, LARGE = batches.build([b"v"]), batches.build([bytes(400_000)])
+SMALL = batches.build([b"v"])
+LARGE = batches.build([bytes(400_000)])
 
 
 def create(wire: Wire, name: str, partitions: int) -> int:

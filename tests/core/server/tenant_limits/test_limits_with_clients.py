@@ -58,7 +58,9 @@ class Team:
     """A new tenant, and clients of its administrator that are closed after the test."""
 
     def __init__(self, site: Site, stack: ExitStack, limits: dict[str, int]) -> None:
-        self.site, self._stack, self.name = site, stack, f"team{next(_numbers)}"
+        self.site = site
+        self._stack = stack
+        self.name = f"team{next(_numbers)}"
         site.add_tenant(self.name, {key.replace("_", "."): str(value) for key, value in limits.items()})
         self.connection = site.connection(f"{self.name}/admin")
         self.settings: dict[str, Any] = {**self.connection.settings, "log_level": 0}
@@ -152,7 +154,8 @@ def test_topic_settings_stay_within_their_bounds(new_team: NewTeam) -> None:
 
 
 def test_a_tenant_over_its_storage_can_read_commit_and_delete(new_team: NewTeam) -> None:
-    team, other = new_team(max_storage_bytes=20_000), new_team()
+    team = new_team(max_storage_bytes=20_000)
+    other = new_team()
     wire = team.wire()
     topic = new_topic(wire, name="t")
     transactional = Producer({**team.settings, "transactional.id": "tx"})
@@ -202,7 +205,8 @@ def test_a_user_quota_applies_inside_the_limit(new_team: NewTeam) -> None:
 
 
 def test_reading_a_shared_topic_counts_for_the_reader(new_team: NewTeam) -> None:
-    owner, reader = new_team(), new_team(max_fetch_bytes_per_second=1000)
+    owner = new_team()
+    reader = new_team(max_fetch_bytes_per_second=1000)
     wire = owner.wire()
     produce(wire, new_topic(wire, name="t"), batches.build([bytes(500_000)]))
     tenants.share_topic(owner.site.root, owner.name, "t", reader.name, "shared")
@@ -218,7 +222,8 @@ def test_reading_a_shared_topic_counts_for_the_reader(new_team: NewTeam) -> None
 
 def test_a_throttled_reader_is_not_charged_for_partial_batches(new_team: NewTeam) -> None:
     team = new_team(max_fetch_bytes_per_second=300_000)
-    wire, batch = team.wire(), batches.build([bytes(30_000)])
+    wire = team.wire()
+    batch = batches.build([bytes(30_000)])
     topic = new_topic(wire, name="t")
     for _ in range(3):
         produce(wire, topic, batch)
@@ -264,7 +269,8 @@ def test_the_first_use_of_an_api_is_charged_in_addition(new_team: NewTeam) -> No
 
 
 def test_connections_are_limited_at_login(new_team: NewTeam) -> None:
-    team, other = new_team(max_connections=2), new_team()
+    team = new_team(max_connections=2)
+    other = new_team()
     first, _second = team.wire(), team.wire()
     problems: list[Any] = []
     producer = Producer({**team.settings, "error_cb": problems.append})

@@ -27,7 +27,8 @@ def account_with(limit: int | None, burst: int = 25) -> TenantAccount:
 @pytest.mark.parametrize(("limit", "share"), [(1, 0.25), (20, 0.3), (60, 0.9), (100, 1.0)])
 def test_busy_connections_share_a_pace_above_the_limit(connections: int, limit: int, share: float) -> None:
     clock = ManualClock()
-    pacer, began_ms = BurstPacer(clock, limit, 25), clock.monotonic_ms()
+    pacer = BurstPacer(clock, limit, 25)
+    began_ms = clock.monotonic_ms()
     resumes = [(began_ms, connection) for connection in range(connections)]
     served = [0] * connections
     for _ in range(1000):

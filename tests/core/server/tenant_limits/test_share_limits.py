@@ -114,7 +114,8 @@ def test_dead_letters_wait_for_storage_and_count_as_produced(red, clock):
     dead = red.add_dead_letter_topic()
     red.produce(bytes(3000))
     set_limit(red, "max.storage.bytes", 2000)
-    member, produced = red.member(), account(red).produced.used
+    member = red.member()
+    produced = account(red).produced.used
     assert member.fetch() == [(0, 0, 1)]
     sent = member.wire.send(member.acknowledge_request(0, 0, REJECT), 2)
     wait_until(lambda: "max.storage.bytes" in account(red).current_usage().rejections, "the dead letter is rejected")

@@ -8,7 +8,10 @@ import pytest
 
 from moldau.core.server.tenant_limits.shared_rate import SharedRate
 
-LIMIT, BURST_MS, INTERVAL_MS, STEP_MS = 100_000, 1000, 500, 10
+LIMIT = 100_000
+BURST_MS = 1000
+INTERVAL_MS = 500
+STEP_MS = 10
 
 
 class Brokers:
@@ -40,7 +43,8 @@ class Brokers:
         return [rate.used - old for rate, old in zip(self.rates, before, strict=True)]
 
     def _exchange(self, index: int) -> None:
-        rate, (used, smoothed) = self.rates[index], self._reports[index]
+        rate = self.rates[index]
+        used, smoothed = self._reports[index]
         self._reports[index] = rate.used, (smoothed + (rate.used - used) * 1000 / INTERVAL_MS) / 2
         others = [each for each in range(len(self.rates)) if each != index]
         new = sum(self._reports[each][0] - self._known[index][each] for each in others)
@@ -52,13 +56,16 @@ class Brokers:
 @pytest.mark.parametrize("seed", range(6))
 def test_the_limit_holds_and_is_reached_wherever_the_load_moves(seed: int) -> None:
     brokers = Brokers(1 + seed % 6, seed)
-    count, total, seconds = len(brokers.rates), 0, 0
+    count = len(brokers.rates)
+    total = 0
+    seconds = 0
     for _ in range(3):
         busy = set(brokers.random.sample(range(count), brokers.random.randint(1, count)))
         size = brokers.random.choice([3000, 20_000])
         total += sum(brokers.run(20, busy, size))
         settled = brokers.run(30, busy, size)
-        total, seconds = total + sum(settled), seconds + 50
+        total = total + sum(settled)
+        seconds = seconds + 50
         assert 0.85 <= sum(settled) / (30 * LIMIT) <= 1.1
         assert all(settled[index] >= 30 * LIMIT / len(busy) / 3 for index in busy)  # none starves
         assert total <= LIMIT * seconds + count * (2 * LIMIT + 20_000)

@@ -16,7 +16,8 @@ from tests.support.manual_clock import ManualClock
     ids=["outages", "ordinary starts", "no limit"],
 )
 def test_a_limit_that_stays_unapplied_is_logged_once_for_each_outage(caplog, limit, unsized_s, levels):
-    clock, tenant = ManualClock(), Tenant(name="red", id="1", limits=TenantLimits(remote_storage_bytes=limit))
+    clock = ManualClock()
+    tenant = Tenant(name="red", id="1", limits=TenantLimits(remote_storage_bytes=limit))
     account = TenantAccount(tenant, TenantLimitsConfig(), clock, lambda: (0, 1))
     with caplog.at_level(logging.INFO, "moldau.tenants"):
         for unsized in ([3] * unsized_s + [0] * 10) * 2:

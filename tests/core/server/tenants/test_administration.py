@@ -55,7 +55,9 @@ from tests.support.security.sasl_logins import SHA256
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
 from tests.support.waiting import wait_until
 
-RED, BLUE, ROOT = "red/admin", "blue/admin", "root"
+RED = "red/admin"
+BLUE = "blue/admin"
+ROOT = "root"
 DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 RATE = "producer_byte_rate"
 
@@ -191,8 +193,11 @@ def allow(resource: int, name: str, principal: str, pattern: int = PatternType.L
 
 
 def check_acls(site: Site) -> None:
-    red, blue = site.connection(RED), site.connection(BLUE)
-    topic, cluster, user = AclResourceType.TOPIC, AclResourceType.CLUSTER, AclResourceType.USER
+    red = site.connection(RED)
+    blue = site.connection(BLUE)
+    topic = AclResourceType.TOPIC
+    cluster = AclResourceType.CLUSTER
+    user = AclResourceType.USER
     operators = [allow(topic, "red.t", "User:ops"), allow(topic, "*", "User:red/alice")]
     own = [allow(topic, "*", "User:*"), allow(cluster, "kafka-cluster", "User:a"), allow(user, "User:b", "Group:c")]
     acls.create_acls(site.root, operators)
@@ -223,7 +228,8 @@ def test_acl_filters_are_confined_when_they_are_forwarded(tmp_path: Path) -> Non
 
 
 def test_users_are_the_tenants_own(ask: Admins) -> None:
-    red, blue = ask.site.connection(RED), ask.site.connection(BLUE)
+    red = ask.site.connection(RED)
+    blue = ask.site.connection(BLUE)
     users.set_password(red, "alice", "secret", [SHA256])
     ask.site.wire("red/alice").close()
     assert [each.name for each in users.users(red)] == ["admin", "alice"]

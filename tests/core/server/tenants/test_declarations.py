@@ -64,7 +64,8 @@ def test_a_response_is_copied_and_loses_the_rows_of_others() -> None:
 
 
 def test_topic_names_come_back_unchanged() -> None:
-    random, here = Random(1), scope()
+    random = Random(1)
+    here = scope()
     for _ in range(2000):
         name = "".join(random.choices(["", ".", "!", "red", "a", "theirs"], k=random.randrange(4)))
         stored = stored_topic(RED, name)

@@ -129,7 +129,8 @@ def test_deleting_a_tenant_deletes_its_share_groups_with_members_and_state(site,
     for member in (red.member(), green.member()):
         assert member.fetch() == [(0, 0, 1)]
         assert member.acknowledge(0, 0, ACCEPT) == 0
-    root, stored = red.connect(ROOT), f"green.{green.group}"
+    root = red.connect(ROOT)
+    stored = f"green.{green.group}"
 
     def start_offset():
         topics = [describe.DescribeShareGroupOffsetsRequestTopic(f"red.{red.topic.name}", [0])]

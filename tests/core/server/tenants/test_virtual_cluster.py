@@ -106,7 +106,8 @@ def create(wire: Wire, name: str, **configs: str) -> Any:
 
 def shared(site: Site, red: Wire) -> tuple[Topic, Topic]:
     """A topic of red with one record, and the same as blue sees it."""
-    topic, alias = new_topic(red), new_name()
+    topic = new_topic(red)
+    alias = new_name()
     produce(red, topic, batches.build([b"shared"]))
     tenants.share_topic(site.root, "red", topic.name, "blue", alias)
     return topic, Topic(alias, topic.id)
@@ -143,11 +144,14 @@ def test_a_rejected_batch_is_reported_in_the_tenants_names(red: Wire, root: Wire
 
 @pytest.mark.parametrize("version", [9, 13])
 def test_the_fast_path_checks_the_clients_own_rights(site: Site, red: Wire, version: int) -> None:
-    allowed, forbidden, user = new_topic(red), new_topic(red), f"red/writer-{version}"
+    allowed = new_topic(red)
+    forbidden = new_topic(red)
+    user = f"red/writer-{version}"
     site.add_user(user)
     rights = parse(f"allow User:{user} write on topic red.{allowed.name}")
     acls.create_acls(site.root, rights)
-    batch, denied = batches.build([b"x"]), ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    batch = batches.build([b"x"])
+    denied = ErrorCode.TOPIC_AUTHORIZATION_FAILED
     with site.wire(user) as wire:
         assert produce(red, forbidden, batch, version=version).error_code == 0
         codes = [produce(wire, topic, batch, version=version).error_code for topic in (allowed, allowed, forbidden)]
@@ -277,7 +281,8 @@ def test_pages_follow_the_tenants_own_order(site: Site, red: Wire, blue: Wire) -
             new_topic(green, 2, name)
         assert listed(green) == list("abcde")
         for limit in (1, 2, 3, 100):
-            request, seen = DescribeTopicPartitionsRequest(response_partition_limit=limit), []
+            request = DescribeTopicPartitionsRequest(response_partition_limit=limit)
+            seen = []
             while True:
                 page = ask(green, request)
                 found = [(topic.name, part.partition_index) for topic in page.topics for part in topic.partitions]
@@ -364,8 +369,10 @@ def test_revoking_a_share_ends_waiting_fetches(
 
 def test_a_transaction_is_out_of_reach_of_another_tenant(red: Wire, blue: Wire) -> None:
     name = new_name()
-    topic, own = new_topic(red, name=name), new_topic(blue, name=name)
-    producer, other = Producer(red.call, "app"), Producer(blue.call, "app")
+    topic = new_topic(red, name=name)
+    own = new_topic(blue, name=name)
+    producer = Producer(red.call, "app")
+    other = Producer(blue.call, "app")
     producer.begin()
     producer.group_ready("g")
     assert errors(producer.add(name)) == [0]
@@ -374,7 +381,8 @@ def test_a_transaction_is_out_of_reach_of_another_tenant(red: Wire, blue: Wire) 
     assert errors(producer.commit_offset("g", name, 1)) == [0]
     other.begin()
     assert other.init(producer_id=producer.id, producer_epoch=producer.epoch).error_code == ErrorCode.PRODUCER_FENCED
-    other.id, other.epoch = producer.id, producer.epoch
+    other.id = producer.id
+    other.epoch = producer.epoch
     mismatch = ErrorCode.INVALID_PRODUCER_ID_MAPPING
     assert other.end(commit=False).error_code == mismatch
     assert errors(other.add(name)) == [mismatch]
@@ -408,7 +416,8 @@ def test_a_pattern_matches_transactional_ids_without_the_prefix(red: Wire, blue:
 
 
 def test_requests_are_counted_and_sampled_with_everybodys(site: Site, red: Wire) -> None:
-    topic, table = new_topic(red), broker_of(site).broker.handling.table
+    topic = new_topic(red)
+    table = broker_of(site).broker.handling.table
     produce(red, topic, batches.build([b"x"]), version=10)
     endpoint = table.ready[PRODUCE << 16 | 10]
     before = endpoint.requests, len(endpoint.times)
@@ -423,8 +432,10 @@ def test_requests_are_counted_and_sampled_with_everybodys(site: Site, red: Wire)
 
 
 def test_a_replaced_handler_serves_open_connections(site: Site, red: Wire) -> None:
-    broker, key = broker_of(site), schema_of(FindCoordinatorRequest).key
-    table, seen = broker.broker.handling.table, []
+    broker = broker_of(site)
+    key = schema_of(FindCoordinatorRequest).key
+    table = broker.broker.handling.table
+    seen = []
     ask(red, FindCoordinatorRequest("g"), 3)
     handler = table.handler(key)
 

@@ -17,7 +17,8 @@ from tests.support.metadata.images import replayed
 from tests.support.metadata.moves import STARTED_MS, cluster, moved
 
 MB = 1_000_000
-DOWN, GONE = BrokerState.DOWN, BrokerState.GONE
+DOWN = BrokerState.DOWN
+GONE = BrokerState.GONE
 
 
 def surveyed(image, states=None, reports=None, *, now_ms=STARTED_MS, **settings):

@@ -139,7 +139,9 @@ def test_a_source_that_hides_a_topics_configs_changes_none_here(site):
 
 
 def test_a_tenant_moves_into_another_tenant_that_cannot_see_the_mirror(site, request):
-    old, new, relay_port = site(), site(), free_port()
+    old = site()
+    new = site()
+    relay_port = free_port()
     old.add_tenant("blue")
     topic = fill(old, "blue/admin")
     rights = parse("allow User:* read on topic *\nallow User:ann alter on cluster")
@@ -265,7 +267,8 @@ def test_a_promoted_mirror_gives_a_new_tenant_no_topics_of_others(site, is_from_
 
 
 def test_a_reader_notices_a_copy_and_each_forced_promotion_in_a_chain(site):
-    source, epochs = site(), {}
+    source = site()
+    epochs = {}
     Admin(source.root).create_unless_exists("orders", 1, 1, {})
     create_acls(source.root, parse("allow User:ANONYMOUS read on topic orders"))
     for is_last in (False, True):
@@ -277,7 +280,9 @@ def test_a_reader_notices_a_copy_and_each_forced_promotion_in_a_chain(site):
             require_not_mirrored(Admin(reader), ["orders", "denied"], "")
         assert forced_epochs(reader, ["orders"]) == epochs
         promote_mirror(target.root, force=True)
-        inherited, epochs, source = epochs.get("orders", 0), forced_epochs(reader, ["orders"]), target
+        inherited = epochs.get("orders", 0)
+        epochs = forced_epochs(reader, ["orders"])
+        source = target
         assert epochs["orders"] > inherited
 
 

@@ -254,7 +254,8 @@ def test_an_old_message_format_is_named_in_the_status(pair: Pair) -> None:
 def test_a_topic_is_orphaned_only_if_no_broker_of_the_source_has_it(pair: Pair) -> None:
     def forget(response: MetadataResponse) -> None:
         for topic in response.topics:
-            topic.error_code, topic.partitions = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []
+            topic.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            topic.partitions = []
 
     pair.start(sizes=(3, 1))
     pair.mirror()
@@ -321,7 +322,8 @@ def test_an_idle_copy_has_no_lag_until_its_link_is_silent(pair: Pair) -> None:
 def test_a_lower_high_watermark_in_a_fetch_does_not_hide_the_lag(pair: Pair) -> None:
     def withhold(response: FetchResponse) -> None:
         for topic in response.responses:
-            topic.partitions[0].records, topic.partitions[0].high_watermark = b"", 0
+            topic.partitions[0].records = b""
+            topic.partitions[0].high_watermark = 0
 
     pair.start()
     pair.mirror()

@@ -111,12 +111,14 @@ def test_certificates_passwords_and_delegation_tokens_log_in(source, target: Thr
 
 def test_an_access_token_is_requested_again_when_it_has_expired(source, target: ThreadedBroker) -> None:
     provider = Provider()
-    provider.status, provider.answer = 401, b'{"error": "invalid_client"}'
+    provider.status = 401
+    provider.answer = b'{"error": "invalid_client"}'
     threading.Thread(target=provider.server.serve_forever, args=(0.01,), daemon=True).start()
     try:
         start_mirror(target.bootstrap, "", from_config(target, source.sasl | provider.settings(extensions="pool=a")))
         wait_for_problem(target, "gave no access token: invalid_client")
-        provider.status, provider.answer = 200, b'{"access_token": "o.l.d", "expires_in": 0}'
+        provider.status = 200
+        provider.answer = b'{"access_token": "o.l.d", "expires_in": 0}'
         wait_for_problem(target, "invalid_token")
         provider.answer = json.dumps({"access_token": token(claims(int(time.time())))}).encode()
         assert_copied(target)

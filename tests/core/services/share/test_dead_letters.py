@@ -133,7 +133,8 @@ def test_many_failed_records_get_one_dead_letter_each(queue, settings, monkeypat
     monkeypatch.setattr(dead_letters, "PATIENCE_MS", 600_000)
     enable(queue, **settings)
     queue.produce(700, 1, 1, 798)
-    member, kinds = queue.member(), random.Random(1).choices([ACCEPT, REJECT, REJECT], k=1500)
+    member = queue.member()
+    kinds = random.Random(1).choices([ACCEPT, REJECT, REJECT], k=1500)
     assert member.fetch(2000) == [(0, 1499, 1)]
     assert member.acknowledge(0, 1499, *kinds) == 0
     rejected = [record for record in letters(queue, queue.topic.name) if kinds[record.offset] == REJECT]
@@ -261,7 +262,8 @@ def test_a_groups_description_has_the_brokers_defaults(queue):
 def test_a_late_acceptance_of_a_dead_letter_is_not_confirmed(queue):
     enable(queue)
     send(queue, b"job")
-    slow, other = queue.member(), queue.member()
+    slow = queue.member()
+    other = queue.member()
     assert acknowledge_all(slow, RELEASE) == 0
     assert acknowledge_all(other, REJECT) == 0
     assert slow.acknowledge(0, 0, ACCEPT) == ErrorCode.INVALID_RECORD_STATE

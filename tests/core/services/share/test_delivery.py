@@ -30,7 +30,8 @@ from tests.support.wire.simple_requests import Place, new_topic, produce
 
 def test_members_get_different_batches_of_one_partition(queue):
     queue.produce(3, 3, 3)
-    one, other = queue.member(), queue.member()
+    one = queue.member()
+    other = queue.member()
     assert one.fetch(2) == [(0, 2, 1)]
     assert other.fetch(2, strict=True) == [(3, 4, 1)]
     assert [record.offset for record in batches.read(bytes(other.result.records))] == [3, 4, 5]
@@ -71,7 +72,8 @@ def test_batches_that_were_read_ahead_are_delivered_as_they_were_asked_for(queue
     dice = random.Random(1)
     sizes = [dice.randint(1, 5) for _ in range(150)]
     queue.produce(*sizes)
-    member, offset = queue.member(), 0
+    member = queue.member()
+    offset = 0
     while offset < sum(sizes):
         request = member.fetch_request(dice.randint(1, 20))
         request.max_bytes = dice.choice([1, 300, 1 << 20])
@@ -85,7 +87,8 @@ def test_batches_that_were_read_ahead_are_delivered_as_they_were_asked_for(queue
 
 def test_a_closed_connection_releases_its_records_to_a_waiting_member(queue):
     queue.produce(2)
-    one, other = queue.member(), queue.member()
+    one = queue.member()
+    other = queue.member()
     assert one.fetch() == [(0, 1, 1)]
     sent = other.wire.send(other.fetch_request(wait_ms=600_000), 2)
     queue.broker.turns(10)
@@ -97,7 +100,8 @@ def test_a_closed_connection_releases_its_records_to_a_waiting_member(queue):
 def test_an_expired_lock_gives_the_record_to_another_member(queue):
     queue.configure({"share.record.lock.duration.ms": 1000})
     queue.produce(1)
-    one, other = queue.member(), queue.member()
+    one = queue.member()
+    other = queue.member()
     assert one.fetch() == [(0, 0, 1)]
     assert other.fetch(wait_ms=600_000) == [(0, 0, 2)]
     assert one.acknowledge(0, 0, ACCEPT) == ErrorCode.INVALID_RECORD_STATE
@@ -168,7 +172,8 @@ def test_recreated_topics_are_read_from_their_start_despite_latest(queue):
 @pytest.mark.slow
 @pytest.mark.parametrize("moved_by", ["acknowledgement", "reset"])
 def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog, moved_by):
-    data, earlier = tmp_path / "data", tmp_path / "earlier"
+    data = tmp_path / "data"
+    earlier = tmp_path / "earlier"
     with share_broker(data) as broker, Queue(broker) as before:
         before.produce(3)
     log = data / f"{before.topic.name}-0"
@@ -192,7 +197,8 @@ def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog,
 
 @pytest.mark.slow
 def test_an_idle_group_notices_lost_records_and_keeps_its_earlier_acknowledgements(tmp_path):
-    data, earlier = tmp_path / "data", tmp_path / "earlier"
+    data = tmp_path / "data"
+    earlier = tmp_path / "earlier"
     with share_broker(data) as broker, Queue(broker) as before:
         before.produce(3)
     log = data / f"{before.topic.name}-0"
@@ -247,7 +253,8 @@ def test_the_offsets_of_a_recreated_topic_can_be_deleted(queue):
 
 @pytest.mark.slow
 def test_changes_of_the_leader_epoch_do_not_move_a_group_back(tmp_path):
-    before, offset = None, 0
+    before = None
+    offset = 0
     for size in (2, 0, 0, 3, 0, 1):
         with share_broker(tmp_path) as broker, Queue(broker, before) as queue:
             before, member = queue, queue.member()
@@ -303,7 +310,8 @@ def test_no_acknowledgement_is_confirmed_before_it_is_synced(tmp_path):
     files = HeldFiles()
     with share_broker(tmp_path, files=files) as broker, Queue(broker) as queue:
         queue.produce(1)
-        one, late = queue.member(), queue.member()
+        one = queue.member()
+        late = queue.member()
         assert late.fetch(0) == []
         assert one.fetch() == [(0, 0, 1)]
         files.hold()

@@ -35,7 +35,8 @@ def test_only_segments_below_the_last_stable_offset_are_uploaded(last_stable_off
             return job.manifest, "version"
         return RemoteSegment(job.source.name, job.source.base_offset, job.source.end_offset, 1, 1, 1, 1, 7, "id")
 
-    jobs, result = uploads.write(manifest, None, Claim("cluster", 1, "", encrypted=False)), None
+    jobs = uploads.write(manifest, None, Claim("cluster", 1, "", encrypted=False))
+    result = None
     with suppress(StopIteration):
         while True:
             result = result_of(jobs.send(result))

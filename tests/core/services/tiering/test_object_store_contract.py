@@ -45,10 +45,12 @@ def open_store(request, tmp_path, monkeypatch):
         return lambda prefix="moldau": FolderStore(f"{tmp_path}/{prefix}")
     if request.param == "s3-kms":
         use_kms(monkeypatch)
-    server, bucket = request.getfixturevalue("fake_server" if request.param == "fake-s3" else "server"), BUCKET
+    server = request.getfixturevalue("fake_server" if request.param == "fake-s3" else "server")
+    bucket = BUCKET
     if request.param == "s3-locked":
         server.create_locked_bucket(bucket := str(uuid4()))
-    endpoint, home = server.url, f"s3://{bucket}/{uuid4()}"
+    endpoint = server.url
+    home = f"s3://{bucket}/{uuid4()}"
     return lambda prefix="moldau": BucketStore(remote_config(endpoint, f"{home}/{prefix}"))
 
 
@@ -109,7 +111,8 @@ def test_only_the_folders_directly_below_are_listed(store):
 
 
 def test_a_deletion_spares_names_that_begin_alike(open_store):
-    store, neighbour = open_store("moldau"), open_store("moldau2")
+    store = open_store("moldau")
+    neighbour = open_store("moldau2")
     kept = ["p/10/0.log", "p/1-/0.log", "p/1.json"]
     for key in (*kept, "p/1/0.log", "p/1/a/0.log"):
         store.put(key, b"x")
@@ -162,7 +165,8 @@ def test_a_deleted_object_is_not_replaced(store):
 
 
 def test_one_of_several_racing_writers_wins(open_store):
-    stores, barrier = [open_store() for _ in range(WRITERS)], threading.Barrier(WRITERS)
+    stores = [open_store() for _ in range(WRITERS)]
+    barrier = threading.Barrier(WRITERS)
 
     def write(store, content, version):
         barrier.wait()

@@ -52,7 +52,8 @@ def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:
 
 def test_a_transaction_decided_before_a_stop_gets_its_markers_after_it(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
-        topic, me = new_topic(wire), Producer(wire.call, "pay")
+        topic = new_topic(wire)
+        me = Producer(wire.call, "pay")
         me.begin()
         other = new_topic(wire)  # it is led behind the coordinator's topic
         markers = broker.broker.coordinators.transactions._markers
@@ -72,7 +73,8 @@ def test_a_transaction_decided_before_a_stop_gets_its_markers_after_it(tmp_path:
 def test_housekeeping_forgets_ended_transactions_of_unread_partitions(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         broker.on_loop(lambda: setattr(broker.broker.storage, "_housekeeping_due_ms", 1 << 62))  # the test runs it
-        topic, me = new_topic(wire), Producer(wire.call, "pay")
+        topic = new_topic(wire)
+        me = Producer(wire.call, "pay")
         me.begin()
         me.produce(topic, b"a", version=12)
         me.end(version=5)

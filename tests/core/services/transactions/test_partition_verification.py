@@ -39,14 +39,16 @@ def wire(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
     ("version", "error"), [(7, ErrorCode.INVALID_TXN_STATE), (11, ErrorCode.TRANSACTION_ABORTABLE), (12, 0), (13, 0)]
 )
 def test_a_partition_that_was_not_added_is_rejected_or_added_by_version(wire: Wire, version: int, error: int) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     assert me.produce(topic, b"a", version=version).error_code == error
     assert me.describe().transaction_state == ("Empty" if error else "Ongoing")
 
 
 def test_a_wrong_producer_epoch_or_id_is_rejected(wire: Wire) -> None:
-    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    topic = new_topic(wire)
+    me = Producer(wire.call, new_name())
     me.begin()
     me.epoch += 1
     assert me.produce(topic, b"a", version=12).error_code == ErrorCode.INVALID_PRODUCER_EPOCH
@@ -72,7 +74,8 @@ def test_a_batch_that_was_not_attempted_gets_a_retriable_error(version: int) -> 
 @pytest.mark.parametrize("compacted", [False, True])
 def test_pipelined_transactional_batches_are_appended_in_order(wire: Wire, *, compacted: bool) -> None:
     policy = {"compression_type": "gzip"} if compacted else {}  # its batches pass a gate first
-    topic, me = new_topic(wire, **policy), Producer(wire.call, new_name())
+    topic = new_topic(wire, **policy)
+    me = Producer(wire.call, new_name())
     me.begin()
     sent = []
     for sequence in range(20):

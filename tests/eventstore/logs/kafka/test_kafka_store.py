@@ -128,7 +128,9 @@ def test_a_frozen_writer_is_aborted_by_those_who_wait(
             frozen = await opened(stack, store_kafka.port, topic, {"transaction.timeout.ms": "600000"})
             other = await opened(stack, store_kafka.port, topic, {"transaction.timeout.ms": "2000"})
             transactions = frozen._kafka_streams()._transactions
-            original, reached, thawed = getattr(transactions, stage), asyncio.Event(), asyncio.Event()
+            original = getattr(transactions, stage)
+            reached = asyncio.Event()
+            thawed = asyncio.Event()
 
             async def freeze(*arguments: object) -> object:
                 reached.set()

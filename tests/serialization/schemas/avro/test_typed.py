@@ -46,7 +46,8 @@ def read(writer: Any, data: bytes, reader: Any = None, **options: bool) -> Any:
     return parse("AVRO", json.dumps(writer)).typed_reader(wanted)(data, 0)
 
 
-MILLIS, MICROS = logical("long", "timestamp-millis"), logical("long", "timestamp-micros")
+MILLIS = logical("long", "timestamp-millis")
+MICROS = logical("long", "timestamp-micros")
 CENTS = logical("bytes", "decimal", precision=4, scale=2)
 
 
@@ -160,10 +161,8 @@ def test_random_schemas_agree_with_fastavro_and_with_the_compatibility_check() -
         random = Random(seed)
         schema = record("Top", value=SchemaMaker(random).type())
         try:
-            writer, reader = (
-                AvroSchema(json.dumps(schema)),
-                AvroSchema(json.dumps(record("Top", value=changed(schema["fields"][0]["type"], random)))),
-            )
+            writer = AvroSchema(json.dumps(schema))
+            reader = AvroSchema(json.dumps(record("Top", value=changed(schema["fields"][0]["type"], random))))
             data = writer.encode(ValueMaker(random).value(writer.type))
         except (SchemaError, Endless):
             continue

@@ -11,7 +11,8 @@ from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.json_schema import JsonSchema
 from tests.support.registry.json_schemas import SchemaMaker, ValueMaker, changed
 
-PAIRS, VALUES = 60, 12
+PAIRS = 60
+VALUES = 12
 
 
 def differences(reader: object, writer: object) -> list[str]:
@@ -26,7 +27,8 @@ def opened(**properties: object) -> dict:
     return {"type": "object", "properties": properties}
 
 
-INT, TEXT = {"type": "integer"}, {"type": "string"}
+INT = {"type": "integer"}
+TEXT = {"type": "string"}
 
 
 @pytest.mark.parametrize(
@@ -105,7 +107,8 @@ def test_optional_properties_may_come_and_go_where_that_is_wanted(model) -> None
         new, old = (parse("JSON", json.dumps(schema)) for schema in (reader, writer))
         return new.incompatibilities(old, lenient=True)
 
-    one, two = model(a=INT), model(a=INT, b=INT)
+    one = model(a=INT)
+    two = model(a=INT, b=INT)
     assert lenient(two, one) == lenient(one, two) == []
     assert lenient({**model(a=INT, b={**INT, "default": 1}), "required": ["b"]}, one) == []
     assert "REQUIRED_ATTRIBUTE_ADDED" in lenient({**two, "required": ["b"]}, one)[0]
@@ -126,7 +129,8 @@ def test_an_accepted_schema_validates_every_old_value() -> None:
     for _ in range(PAIRS):
         old = SchemaMaker(random).document()
         new = changed(old, random)
-        writer, reader = JsonSchema(json.dumps(old)), JsonSchema(json.dumps(new))
+        writer = JsonSchema(json.dumps(old))
+        reader = JsonSchema(json.dumps(new))
         assert writer.incompatibilities(writer) == []
         if reader.incompatibilities(writer):
             continue

@@ -40,7 +40,9 @@ PATTERNS = (
 @pytest.mark.essential
 @pytest.mark.parametrize("source", PATTERNS)
 def test_patterns_match_as_in_python(source: str) -> None:
-    pattern, theirs, random = compiled(source), re.compile(source.replace("$", r"\Z")), Random(1)
+    pattern = compiled(source)
+    theirs = re.compile(source.replace("$", r"\Z"))
+    random = Random(1)
     assert pattern is not None
     for _ in range(200):
         text = "".join(random.choice("abcxyzfo-1. @]A") for _ in range(random.randint(0, 8)))

@@ -9,7 +9,8 @@ from moldau.serialization.schemas import ReferencedText, limits, parse
 from moldau.serialization.schemas.errors import SchemaError
 from tests.support.registry import protobuf_schemas
 
-PAIRS, VALUES = 60, 4
+PAIRS = 60
+VALUES = 4
 
 
 def differences(reader: str, writer: str, syntax: str = "proto3") -> list[str]:

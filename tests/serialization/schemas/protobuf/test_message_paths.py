@@ -34,8 +34,11 @@ message Order {
   }
 }
 """
-PAID, REFUNDED = {"Order.Paid": {"paid": 7, "card": ""}}, {"Order.Refunded": {"refunded": 7, "reason": ""}}
-FIRST, SECOND, THIRD = b"\4\0\0\x08\7", b"\4\0\2\x08\7", b"\4\0\4\x08\7"
+PAID = {"Order.Paid": {"paid": 7, "card": ""}}
+REFUNDED = {"Order.Refunded": {"refunded": 7, "reason": ""}}
+FIRST = b"\4\0\0\x08\7"
+SECOND = b"\4\0\2\x08\7"
+THIRD = b"\4\0\4\x08\7"
 
 
 def registered(text: str) -> Any:
@@ -74,7 +77,8 @@ def test_a_descriptor_is_stored_with_its_entries_so_that_java_counts_like_python
 def test_the_fields_of_a_record_decide_between_two_messages(text: str, caplog: pytest.LogCaptureFixture) -> None:
     schema = registered(text)
     read = schema.typed_reader(ReadOptions())
-    with_card, with_reason = SECOND + b"\x12\1x", SECOND + b"\x1a\1x"
+    with_card = SECOND + b"\x12\1x"
+    with_reason = SECOND + b"\x1a\1x"
     assert [schema.name_in(with_card), schema.name_in(with_reason)] == ["Order.Paid", "Order.Refunded"]
     assert [read(with_card, 0), read(with_reason, 0)] == [{"paid": 7, "card": "x"}, {"refunded": 7, "reason": "x"}]
     assert not caplog.records

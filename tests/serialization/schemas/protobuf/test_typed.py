@@ -26,7 +26,8 @@ SCHEMA = parse(
     }
     """,
 )
-read, write = SCHEMA.typed_reader(ReadOptions()), SCHEMA.typed_writer()
+read = SCHEMA.typed_reader(ReadOptions())
+write = SCHEMA.typed_writer()
 
 
 def test_values_are_written_back_exactly() -> None:

@@ -44,7 +44,8 @@ def test_layered_frames_behave_like_a_dict(changes: list[tuple[bool, dict[int, i
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(layered_frame, "_INDEX_THRESHOLD", looked_up)
         patched.setattr(layered_frame, "_MIN_LAYER_ROWS", 3)
-        layers, model = LayeredFrame(EMPTY, ["k"]), dict[int, int]()
+        layers = LayeredFrame(EMPTY, ["k"])
+        model = dict[int, int]()
         for adds, rows in changes:
             if adds:
                 changed = layers.change(pl.concat([frame(rows), frame(rows)]), summed)
@@ -125,8 +126,11 @@ def test_a_store_equals_a_dict(seed: int, limit: int, monkeypatch: pytest.Monkey
     app = App("test")
     app.stream("rows", value=Row).group_by("name", "score", "number").aggregate("counts", n=count())
     aggregator = Aggregator(app.plan().tables["counts"].what)
-    budget, rng = MemoryBudget(limit, str(tmp_path)), random.Random(seed)
-    store, model, committed = AggregateStore(aggregator, budget), dict[tuple, int](), dict[tuple, int]()
+    budget = MemoryBudget(limit, str(tmp_path))
+    rng = random.Random(seed)
+    store = AggregateStore(aggregator, budget)
+    model = dict[tuple, int]()
+    committed = dict[tuple, int]()
     groups = list(product(["", "a", "a\0", "é"], [-1.5, 0.0, 2.0], [-(1 << 63), -1, 256]))
 
     def rows_of(counts: dict[tuple, int], window: int) -> list[tuple]:

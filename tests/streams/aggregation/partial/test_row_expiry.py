@@ -28,7 +28,8 @@ def test_rows_expire_as_in_a_model_also_for_later_steps(seed, monkeypatch):
     is_prompt = seed % 4 < 2
     if not is_prompt:
         monkeypatch.setattr(row_expiry, "_ROWS_PER_MS", 1 / 4000)  # as in a large table
-    random_, app = random.Random(seed), App("app")
+    random_ = random.Random(seed)
+    app = App("app")
     if seed % 5 == 1:
         table = shops(app).aggregate("t", amount=count(), kinds=count_distinct("amount"), ttl=TTL)
     elif seed % 2:
@@ -37,7 +38,9 @@ def test_rows_expire_as_in_a_model_also_for_later_steps(seed, monkeypatch):
         table = shops(app).reduce("t", lambda a, b: Sale(a.shop, a.amount + b.amount), ttl=TTL)
     table.to("out")
     table.group_by("amount").aggregate("sizes", n=count()).to("sizes")
-    driver, model, found = TestDriver(app, partitions=2), {}, {}
+    driver = TestDriver(app, partitions=2)
+    model = {}
+    found = {}
     for _ in range(15):
         shop = random_.choice("abc")
         driver.send("sales", Sale(shop))
@@ -64,7 +67,8 @@ def test_a_column_may_be_named_ttl_and_a_table_cannot_gain_one():
     driver = TestDriver(app)
     driver.send("sales", Sale("a", 5))
     assert driver.read("out")[0].value == b'{"shop":"a","ttl":5,"n":1}'
-    plain, expiring = App("app"), App("app")
+    plain = App("app")
+    expiring = App("app")
     shops(plain).aggregate("t", n=count())
     shops(expiring).aggregate("t", n=count(), ttl=TTL)
     driver = TestDriver(plain)

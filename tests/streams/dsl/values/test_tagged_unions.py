@@ -41,7 +41,8 @@ class PaidModel(pydantic.BaseModel):
 
 
 Models = Annotated[PlacedModel | PaidModel, pydantic.Field(discriminator="type")]
-PLACED, PAID = {"type": "placed", "id": "a", "item": "tea"}, {"type": "paid", "id": "a", "cents": 5}
+PLACED = {"type": "placed", "id": "a", "item": "tea"}
+PAID = {"type": "paid", "id": "a", "cents": 5}
 unions = pytest.mark.parametrize("union", [Placed | Paid, Models], ids=["structs", "models"])
 
 

@@ -39,7 +39,8 @@ class Harbour:
     """A program that shows the table of boats as an output, or through lookups."""
 
     def __init__(self, use: str, **options: Any) -> None:
-        app, self._use = App("harbour"), use
+        app = App("harbour")
+        self._use = use
         read = {"global": app.global_table, "stream": app.stream}.get(use, app.table)
         boats = read("boats", value=Boat, changes="debezium", **options)
         result = app.stream("trips", value=Trip).join(boats, on="boat") if use in ("lookup", "global") else boats
@@ -284,7 +285,8 @@ def test_a_stream_has_each_complete_new_row() -> None:
 
 
 def test_the_stored_forms_can_be_read() -> None:
-    origin, packed = stored.EventOrigin(1, 2, 3, 4, 5, 6, (7, 8)), b"\x97\1\2\3\4\5\6\x92\7\x08"
+    origin = stored.EventOrigin(1, 2, 3, 4, 5, 6, (7, 8))
+    packed = b"\x97\1\2\3\4\5\6\x92\7\x08"
     end = stored.SnapshotProgress(origin, 1, 2)
     assert stored.decode_row(b"\x92%b\xc4\2{}" % packed) == stored.StoredRow(origin, b"{}")
     assert stored.decode_message(b"\x95\0%b\xc0\x90\xc2" % packed) == stored.RowChange(origin, None, (), False)
@@ -303,7 +305,8 @@ def history(random: Random) -> tuple[list[tuple[Any, ...]], dict[int, str]]:
     rows: dict[int, str] = {}
     headers: list[Any] = []
     for at in range(1, 25):
-        op, boat = random.choice("ccccdr"), random.randrange(5)
+        op = random.choice("ccccdr")
+        boat = random.randrange(5)
         if op == "r":
             rows = dict(random.sample(sorted(rows.items()), random.randint(0, len(rows))))
             states = map(SnapshotState, ("reading", "last", "read"))
@@ -321,7 +324,8 @@ def history(random: Random) -> tuple[list[tuple[Any, ...]], dict[int, str]]:
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 15))])
 @pytest.mark.parametrize("use", ["output", "global", *only_in_prove("lookup")])
 def test_the_order_among_partitions_does_not_change_the_rows(use: str, seed: int) -> None:
-    random, harbour = Random(seed), Harbour(use)
+    random = Random(seed)
+    harbour = Harbour(use)
     events, rows = history(random)
     partitions = [[event for event in events if event[2] % 2 == partition] for partition in (0, 1)]
     while unread := [partition for partition in partitions if partition]:
@@ -362,7 +366,8 @@ def test_a_field_without_a_column_is_warned_about_once(
 
 def test_the_advice_for_a_decimal_nan_works() -> None:
     def prices(*, filters: bool) -> TestDriver:
-        app, row = App("prices"), msgspec.defstruct("Row", [("price", Decimal)])
+        app = App("prices")
+        row = msgspec.defstruct("Row", [("price", Decimal)])
         rows = app.table("in", value=row, changes="debezium")
         rows = rows.filter(lambda row: row.price.is_finite()) if filters else rows
         rows.group_all().aggregate("means", price=mean("price")).to("out")
@@ -377,7 +382,8 @@ def test_the_advice_for_a_decimal_nan_works() -> None:
 
 
 def test_the_advice_for_a_dict_in_an_avro_topic_works() -> None:
-    app, row = App("prices"), msgspec.defstruct("Row", [("price", int)])
+    app = App("prices")
+    row = msgspec.defstruct("Row", [("price", int)])
     app.table("in", value=row, changes="debezium", format="avro").to("out", format="json")
     driver = TestDriver(app)
     with pytest.raises(TypeError, match=r"dict to in as avro.*instance of its class"):

@@ -89,7 +89,9 @@ class Producer:
     """Writes random change events of a random table. Each detail of an event is odd with the probability `odds`."""
 
     def __init__(self, random: Random, form: str, odds: float) -> None:
-        self.random, self.form, self.odds = random, form, odds
+        self.random = random
+        self.form = form
+        self.odds = odds
         self.is_intact = False  # If it is set, all records are readable and have the same schema.
         self.key = random.sample(list(COLUMNS)[:4], random.choice([1, 1, 2]))
         self.names = [name for name in COLUMNS if name in self.key or random.random() < 0.6]
@@ -109,7 +111,8 @@ class Producer:
         }
 
     def event(self, row: dict[str, Any]) -> dict[str, Any]:
-        pick, op = self.pick, self.pick(self.random.choice("cruud"), "t", "m")
+        pick = self.pick
+        op = self.pick(self.random.choice("cruud"), "t", "m")
         source = {
             "table": pick("a", "b", None),
             "ts_ms": pick(START, 0, -1, None, START * 2),
@@ -171,13 +174,14 @@ class Producer:
             {"key": row_type, "value": {"envelope": "a", "row": fields} if value_of == self.event else row_type}
         )
         marks = [[SnapshotMark(START, "rows", state, 3).header] for state in SnapshotState]
-        keys, values, headers, mark = [], [], [], self.random.choice([[], *marks[:3]])
+        keys = []
+        values = []
+        headers = []
+        mark = self.random.choice([[], *marks[:3]])
         for _ in range(EVENTS):
-            row, names, mark = (
-                self.row(),
-                self.pick(self.key, self.key[::-1]),
-                self.pick(mark, *[mark] * 8, [], *marks[:3]),
-            )
+            row = self.row()
+            names = self.pick(self.key, self.key[::-1])
+            mark = self.pick(mark, *[mark] * 8, [], *marks[:3])
             keys.append(self.pick(self.encode({name: self.pick(row[name], None) for name in names}, names), None, b"7"))
             values.append(None if self.random.random() < 0.1 else self.encode(value_of(row), self.names))
             headers.append([(TYPES_HEADER, types), *mark, *self.pick([], [("trace", b"1")], [(WRITER_HEADER, b"b")])])
@@ -223,10 +227,8 @@ def test_a_batch_is_decoded_like_single_events(
     random = Random(f"{form} {language} {seed}")
     producer = Producer(random, form, [0, 0.003, 0.02][seed % 3])
     producer.is_intact = form == "avro" and seed % 2 == 0  # One damaged record keeps a batch from the Avro kernel.
-    records, is_table = (
-        producer.records(producer.flattened if form == "flattened" else producer.event),
-        random.random() < 0.7,
-    )
+    records = producer.records(producer.flattened if form == "flattened" else producer.event)
+    is_table = random.random() < 0.7
     source = SourceNode("rows", None, "skip", format="avro" if form == "avro" else "json", changes="debezium")
     formats = TopicFormats(MagicMock(), StructRegistry(memory_cache(producer.registry)))
     formats.fetch({("rows", schema_id) for schema_id in range(1, 9)})
@@ -234,10 +236,8 @@ def test_a_batch_is_decoded_like_single_events(
 
     def convert() -> tuple[Any, ...]:
         if language == "sql":
-            kinds, required = (
-                {name: DuckDBPyType(COLUMNS[name].sql) for name in names},
-                {"id"} & {*names} & {*producer.names},
-            )
+            kinds = {name: DuckDBPyType(COLUMNS[name].sql) for name in names}
+            required = {"id"} & {*names} & {*producer.names}
             row = SqlRows("Row", kinds, key_columns=producer.key * is_table, required=list(required)).value
         else:
             fields: list[Any] = [(name, COLUMNS[name].python | None, None) for name in names]
@@ -278,11 +278,15 @@ def test_a_batch_is_decoded_like_single_events(
 def test_a_batch_of_plain_rows_is_converted_like_single_rows(omits_key: bool, key_form: str, seed: int) -> None:
     random = Random(f"{key_form} {seed}")
     producer = Producer(random, "avro" if key_form == "avro" else "json", [0, 0.003, 0.02][seed % 3])
-    writer, pick = Producer(random, "json", producer.odds), producer.pick
+    writer = Producer(random, "json", producer.odds)
+    pick = producer.pick
     if omits_key:
         producer.key = producer.key[:1]
-    writer.key, writer.names = producer.key, producer.names
-    keys, values, spelled = [], [], random.choice([str.lower, str.upper])
+    writer.key = producer.key
+    writer.names = producer.names
+    keys = []
+    values = []
+    spelled = random.choice([str.lower, str.upper])
     for _ in range(EVENTS):
         # Without a schema, dates, decimals and timestamps need another notation than in change events.
         row = writer.row() | pick({"day": "2026-01-02", "price": 1.5, "at": START, "name": random.choice("a{7")}, {})
@@ -321,15 +325,19 @@ def test_a_batch_of_plain_rows_is_converted_like_single_rows(omits_key: bool, ke
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
     def run() -> tuple[Any, ...]:
-        app, random = App("harbour"), Random(seed)
+        app = App("harbour")
+        random = Random(seed)
         app.table("rows", value=dict, changes="debezium", errors="skip").to("out")
-        driver, marks = TestDriver(app, partitions=2), []
+        driver = TestDriver(app, partitions=2)
+        marks = []
         for at in range(START, START + 2 * EVENTS):
-            op, town = random.choice("cruud" * 15 + "tm"), random.choice([*"abcabc", PLACEHOLDER])
+            op = random.choice("cruud" * 15 + "tm")
+            town = random.choice([*"abcabc", PLACEHOLDER])
             if random.random() < 0.01:
                 marks = [SnapshotMark(at, "rows", SnapshotState.READ).header]
             event = {"after": None if op == "m" else {"town": town}, "source": {}, "op": op, "ts_ms": at}
-            key, headers = f'{{"id":{random.randrange(12)}}}', [*marks, ("trace", b"%d" % (at % 2))]
+            key = f'{{"id":{random.randrange(12)}}}'
+            headers = [*marks, ("trace", b"%d" % (at % 2))]
             driver.put("rows", event, key=key, at=at, partition=random.randrange(2), headers=headers)
             if at % 40 == 39:
                 driver.run()
@@ -351,8 +359,10 @@ def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
     ],
 )
 def test_the_avro_kernel_rejects_values_that_its_json_would_lose(kind: Any, value: Any) -> None:
-    schema, client = {"type": "record", "name": "Row", "fields": [{"name": "a", "type": kind}]}, MemoryRegistryClient()
-    schema_id, registry = client.register("rows", dump_json(schema).decode()), StructRegistry(memory_cache(client))
+    schema = {"type": "record", "name": "Row", "fields": [{"name": "a", "type": kind}]}
+    client = MemoryRegistryClient()
+    schema_id = client.register("rows", dump_json(schema).decode())
+    registry = StructRegistry(memory_cache(client))
     registry.fetch({schema_id})
     fastavro.schemaless_writer(buffer := io.BytesIO(), schema, {"a": value})
     writer = registry.cache.schema(schema_id).parsed.type

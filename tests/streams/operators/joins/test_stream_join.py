@@ -85,16 +85,21 @@ BOUNDS = [
 
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("join_seeds", test=4, prove=400)))
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
-    random_, app = random.Random(seed), App("app")
+    random_ = random.Random(seed)
+    app = App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))
     monkeypatch.setattr(sorted_rows, "UNMERGED_CHUNKS", 2)
     monkeypatch.setattr(sorted_rows, "FANOUT", 3)
-    (bound, is_near, deadline), how = BOUNDS[seed % 5], ["outer", "inner", "left", "right"][seed % 4]
-    idle, partitions = random_.choice([None, ms(1)]), random_.choice([1, 2])
+    bound, is_near, deadline = BOUNDS[seed % 5]
+    how = ["outer", "inner", "left", "right"][seed % 4]
+    idle = random_.choice([None, ms(1)])
+    partitions = random_.choice([1, 2])
     left, right = streams(app, idle=idle)
     left.join(right, on=random_.choice(["item", "name", ("item", "name")]), how=how, prefix="b_", **bound).to("out")
     driver = TestDriver(app, partitions=partitions, memory_bytes=0 if seed % 10 == 4 else 1 << 30)
-    accepted, times, late = {"a": [], "b": []}, {}, 0
+    accepted = {"a": [], "b": []}
+    times = {}
+    late = 0
     for number in range(60):
         topic, partition = place = random_.choice("ab"), random_.randrange(partitions)
         record = event(random_.choice([None, *range(5)]), 20 + 3 * number - random_.choice([0, 0, 4, 18]), number)
@@ -125,16 +130,20 @@ def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("join_seeds", test=1, prove=100))
 def test_windowed_results_are_joined_with_their_corrections(seed):
-    random_, app = random.Random(seed), App("app")
-    how, window = ["outer", "inner", "left"][seed % 3], tumbling(ms(20))
+    random_ = random.Random(seed)
+    app = App("app")
+    how = ["outer", "inner", "left"][seed % 3]
+    window = tumbling(ms(20))
     left, right = (
         each.group_by("item").window(window, grace=ms(10)).aggregate(f"counts-{index}", number=count())
         for index, each in enumerate(streams(app, idle=ms(1)))
     )
     left.join(right, on="number", how=how, window=window, prefix="b_", name="same").to("out")
-    driver, counts = TestDriver(app), Counter()
+    driver = TestDriver(app)
+    counts = Counter()
     for at in range(0, 80, 2):
-        topic, item = random_.choice("ab"), random_.randrange(3)
+        topic = random_.choice("ab")
+        item = random_.randrange(3)
         driver.put(topic, event(item, at))
         counts[topic, item, at // 20 * 20 + 19] += 1
         if random_.random() < 0.25:
@@ -164,7 +173,8 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", *only_in_prove("outer")])
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
-    app, random_ = App("app"), random.Random(1)
+    app = App("app")
+    random_ = random.Random(1)
     events = app.stream("a", value=Event, timestamp="at", idle=None)
     joined = events.join(events, on="item", right_on="number", within=ms(9), how=how, prefix="b_", name="pairs")
     joined.group_by(all=col("at").is_null()).window(tumbling(ms(10))).aggregate("counts", n=count()).to("out")
@@ -307,13 +317,15 @@ def test_mistakes_are_found_when_the_program_is_built(arguments, message):
 def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", 24 * 40)
     monkeypatch.setattr(sorted_rows, "UNMERGED_CHUNKS", 8)
-    generator, store = np.random.default_rng(1), KeyedStore()
+    generator = np.random.default_rng(1)
+    store = KeyedStore()
     rows = SortedRows(store, b"0", ChunkCache())
     table = pl.DataFrame({CODE: generator.integers(keys, size=4000), TIME: range(4000), SEQUENCE: range(4000)})
     for part in table.iter_slices(40):
         rows.add(in_order(part))
     wanted = in_order(table[::13])
-    codes, times = wanted[CODE].to_numpy(), wanted[TIME].to_numpy()
+    codes = wanted[CODE].to_numpy()
+    times = wanted[TIME].to_numpy()
     asked, found = SortedRows(store, b"0", ChunkCache()).find(codes, times - 4, times + 9)
     pairs = wanted.join(table, on=CODE).select(TIME, other=f"{TIME}_right").rows()
     assert sorted(zip(times[asked], found[TIME], strict=True)) == sorted((a, b) for a, b in pairs if -4 <= b - a <= 9)

@@ -14,7 +14,8 @@ from moldau.streams.runtime.queries.queried_tables import RowQuery, queried_tabl
 from moldau.streams.runtime.queries.query_parameters import parameters_of, parse_query
 from moldau.worker.rest import RestError
 
-SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
+SECOND = timedelta(seconds=1)
+DAY = timedelta(days=1)
 
 
 class Bid(msgspec.Struct):
@@ -138,7 +139,8 @@ def table_with(record_keys: list[Any], **options: Any) -> tuple[App, TestDriver]
 
 def test_bounds_that_are_numbers_compare_record_keys_as_numbers() -> None:
     app, driver = table_with([f'{{"id":{number}}}' for number in (10, -3, 2, 100, 9, 9.5)], changes="debezium")
-    view, query = app.view("rows", whole=True), TableQuery(driver._engine, "rows", None)
+    view = app.view("rows", whole=True)
+    query = TableQuery(driver._engine, "rows", None)
     assert keys(view.rows(start=9, stop=100)) == ["9", "9.5", "10"]
     assert keys(view.rows(start=-5, first=3)) == ["-3", "2", "9"]
     assert keys(view.rows(start="1", stop="2")) == ["10", "100"]

@@ -160,7 +160,8 @@ def test_columns_and_format_come_from_the_registry(kind, monkeypatch):
     ("name", "kind"), [("time.MicroTimestamp", "TIMESTAMP"), ("data.VariableScaleDecimal", "DECIMAL(38,9)")]
 )
 def test_a_captured_column_has_its_type_in_the_database(name, kind):
-    cache, name = memory_cache(MemoryRegistryClient()), f"io.debezium.{name}"
+    cache = memory_cache(MemoryRegistryClient())
+    name = f"io.debezium.{name}"
     for form, text in ("AVRO", {"type": "long", "connect.name": name}), ("JSON", {"title": name}):
         schema = wait_for_registry(partial(cache.schema_to_write, form, form, json.dumps(text)))
         assert str(registered_columns.schema_type(schema)) == kind
@@ -169,7 +170,8 @@ def test_a_captured_column_has_its_type_in_the_database(name, kind):
 
 @pytest.mark.parametrize("key", ["", "(PRIMARY KEY (id))"])
 def test_a_new_schema_applies_to_older_records_and_unused_fields_need_no_rebuild(key, monkeypatch):
-    cache, fields = memory_cache(), [{"name": name, "type": ["null", "long"]} for name in ("id", "n", "old")]
+    cache = memory_cache()
+    fields = [{"name": name, "type": ["null", "long"]} for name in ("id", "n", "old")]
 
     def program(total):
         text = json.dumps({"type": "record", "name": "Row", "fields": fields})

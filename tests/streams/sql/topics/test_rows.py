@@ -127,11 +127,9 @@ def random_value(rng):
 )
 def test_batches_are_read_like_single_values(names, required):
     types = dict(zip("nsftcdu", ["TINYINT", "TEXT", "DOUBLE", "TIMESTAMPTZ", "DEC(4, 2)", "DATE", "UUID"], strict=True))
-    rows, rng, accepted = (
-        SqlRows("Row", {name: DuckDBPyType(types[name]) for name in names}, required=required),
-        random.Random(1),
-        0,
-    )
+    rows = SqlRows("Row", {name: DuckDBPyType(types[name]) for name in names}, required=required)
+    rng = random.Random(1)
+    accepted = 0
     for _ in range(150):
         value = random_value(rng)
         zero = np.zeros(1, int)

@@ -39,7 +39,8 @@ OTHER_QUERIES = [
     ],
 )
 def test_windows_of_another_program_get_the_whole_backlog_of_a_view(query, is_rebuilt):
-    app, numbers = app_of(f"{EVENTS} CREATE MATERIALIZED VIEW v AS {query}"), random.Random(1)
+    app = app_of(f"{EVENTS} CREATE MATERIALIZED VIEW v AS {query}")
+    numbers = random.Random(1)
     writer = TestDriver(app_of(EVENTS) if is_rebuilt else app, partitions=3)
     for second in range(45):
         writer.put("e", {"k": numbers.choice("abcdefgh"), "t": (100 + second) * 1000}, partition=second % 3)
@@ -47,7 +48,8 @@ def test_windows_of_another_program_get_the_whole_backlog_of_a_view(query, is_re
     if is_rebuilt:
         writer.restart(app, rebuild=True)
         writer.advance(timedelta(minutes=1))
-    reader, rows = TestDriver(app_of(READER), partitions=3), writer.read("v")
+    reader = TestDriver(app_of(READER), partitions=3)
+    rows = writer.read("v")
     for row in rows:
         reader.put("v", row.value, key=row.key, partition=row.partition)
     reader.advance(timedelta(minutes=5))

@@ -80,7 +80,8 @@ def test_queries_show_only_the_columns_of_an_updating_view():
 
 def test_queries_show_the_recent_windows_with_their_corrections():
     app = program(f"SELECT k, count(*) * 10 AS n {WINDOWS} HAVING count(*) < 3", "WITH (keep = '1 minute')")
-    driver, view = TestDriver(app, partitions=2, now_ms=NOW), app.view("v")
+    driver = TestDriver(app, partitions=2, now_ms=NOW)
+    view = app.view("v")
     send(driver, ("a", 0), ("b", 1), ("b", 2))
     driver.advance(timedelta(minutes=2))
     assert view.rows() == [{"k": "a", "n": 10}, {"k": "b", "n": 20}]

@@ -115,7 +115,8 @@ def test_an_operand_after_a_guard_does_not_fail(utc: SampleRows, sql: str) -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("sql_expressions", test=1, prove=200))
 def test_random_expressions_equal_duckdb(seed: int) -> None:
-    randomness, rows = random.Random(seed), SampleRows(COLUMNS, ("Europe/Prague", "UTC")[seed % 2], seed)
+    randomness = random.Random(seed)
+    rows = SampleRows(COLUMNS, ("Europe/Prague", "UTC")[seed % 2], seed)
     rows.database.execute("PRAGMA disable_optimizer")  # it removes some operations that would overflow
     for _ in range(30):
         sql = generated(randomness.choice("NNBBBT"), 3, randomness)

@@ -78,7 +78,8 @@ def test_a_constant_interval_needs_a_fixed_length() -> None:
 )
 def test_times_are_rounded_down_to_milliseconds(kind: str, time: object, expected: int) -> None:
     rows = SampleRows({"t": (kind, [time])}, "Asia/Tokyo")
-    scalars, sql_type = rows.scalars, DuckDBPyType(kind)
+    scalars = rows.scalars
+    sql_type = DuckDBPyType(kind)
     rounded = scalars.from_milliseconds(scalars.to_milliseconds(col("t"), sql_type), sql_type)
     assert set(rows.computed(scalars.to_milliseconds(rounded, sql_type))) == {expected, None}
 
@@ -86,7 +87,8 @@ def test_times_are_rounded_down_to_milliseconds(kind: str, time: object, expecte
 @pytest.mark.slow
 @pytest.mark.parametrize("value", ["word::INT", "if(word LIKE 'x%', error(word), word::INT)"])
 def test_many_failing_records_need_few_queries(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    queries, run = [], DuckDbFunction._run
+    queries = []
+    run = DuckDbFunction._run
 
     def counted(*arguments: Any) -> Any:
         queries.append(arguments)

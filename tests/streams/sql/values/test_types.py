@@ -49,7 +49,8 @@ VALUES = {
 @pytest.mark.parametrize("kind", VALUES)
 def test_values_survive_internal_topics_and_state_in_their_order(kind: str) -> None:
     rows = SampleRows({"v": (kind, VALUES[kind])}, "Europe/Prague")
-    carrier, cells = rows.schema["v"], rows.frame["v"].to_list()
+    carrier = rows.schema["v"]
+    cells = rows.frame["v"].to_list()
     stored = msgspec.msgpack.decode(msgspec.msgpack.encode(cells), type=stored_row([carrier] * len(cells)))
     row_type = msgspec.defstruct("Row", [("v", carrier.python | None)])
     serde = ValueSerde(value_type(row_type))

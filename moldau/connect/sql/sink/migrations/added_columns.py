@@ -74,7 +74,8 @@ class AddedColumns:
 
     def _note(self, name: TableName, table: SqlTable | None, row: SinkRecord) -> None:
         """Remember the row's new fields that have a default, and the first offset at which each appears."""
-        added, origin = self._added[name, row.origin.topic], row.origin
+        added = self._added[name, row.origin.topic]
+        origin = row.origin
         for field, schema in _fields(row):
             if field not in added and is_filled(schema) and (table is None or table.column(field) is None):
                 added[field] = _Added(schema, {})

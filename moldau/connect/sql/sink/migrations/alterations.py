@@ -171,7 +171,8 @@ class _MySQLAlterations(Alterations):
 
     def retype(self, table: SqlTable, column: str, type_: TypeEngine[Any]) -> list[str]:
         """Return the statement that changes a column's type and keeps the rest of its definition."""
-        text, options = self.type_text(type_), self._definition(table, column)[1]
+        text = self.type_text(type_)
+        options = self._definition(table, column)[1]
         if table.kinds[column] is ColumnKind.TEXT:  # Keep the column's existing character set and collation.
             text = re.sub(r" (CHARACTER SET|COLLATE) \w+", "", text)
         elif isinstance(type_, sa.String) and type_.length:
@@ -250,7 +251,8 @@ class _MySQLAlterations(Alterations):
 
     def drop_obstacle(self, error: BaseException) -> list[str]:
         """Return the statements that drop the foreign key named in an ALTER TABLE error."""
-        named, quote = re.search(r"foreign key constraint '([^']+)'", str(error.args[-1])), self._db.quote
+        named = re.search(r"foreign key constraint '([^']+)'", str(error.args[-1]))
+        quote = self._db.quote
         if named is None:
             return []
         keys = self._db.query(_MYSQL_CHILD, (named[1].rpartition("/")[2],))

@@ -104,7 +104,8 @@ class MigrationsTable:
         """Return a table's stored migrations, which are empty if nothing was stored."""
         if self._contents is None:
             if not self._exists and (shape := self._db.shape(_NAME)) != self._shape:
-                self._exists, self._shape = self._db.find(_NAME) is not None, shape
+                self._exists = self._db.find(_NAME) is not None
+                self._shape = shape
             rows = self._db.connection.execute(sa.select(_TABLE)) if self._exists else ()
             self._contents = {row.id: row.content for row in rows}
         content = self._contents.get(self._id(name)) if self._contents else None

@@ -92,8 +92,10 @@ class PrimaryKeys:
 
     def is_former(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
         """Return whether the record is from before a key change, and still uses the table's old primary key."""
-        columns, moment = sorted(table.column(key) or key for key in keys), Moment.of(record)
-        migrations, progress = self._stored.get(table.name), self.sweep.progress
+        columns = sorted(table.column(key) or key for key in keys)
+        moment = Moment.of(record)
+        migrations = self._stored.get(table.name)
+        progress = self.sweep.progress
         brought_by = migrations.key_snapshot and migrations.key_snapshot.id
         if progress is not None and self.begins_snapshot and brought_by != progress.id:
             return False
@@ -179,11 +181,13 @@ class PrimaryKeys:
         `types` has the column types of the key fields, and `record` is a record with the new key. With `is_optional`,
         the sink continues if the table cannot be altered.
         """
-        progress, snapshot = self.sweep.progress, None
+        progress = self.sweep.progress
+        snapshot = None
         is_emptied = progress is not None and progress.phase is Phase.REMOVED and not self._db.has_rows(table.name)
         if progress is not None and (self.begins_snapshot or is_emptied):
             snapshot = KeySnapshot(record.origin.topic, progress.id, progress.since_ms)
-        former, lacks_key = self._db.primary_key(table.name), self._lacks_key(table, keys)
+        former = self._db.primary_key(table.name)
+        lacks_key = self._lacks_key(table, keys)
         change = _KeyChange(table, former, keys, types, record, snapshot, lacks_key, is_optional)
         return NeedsMigration(partial(self._migrate, change))
 
@@ -202,12 +206,14 @@ class PrimaryKeys:
         The current batch was rolled back before this call. So if an error suggests SQL to the user, that SQL fits the
         table as the user sees it.
         """
-        name, stop = change.table.name, None
+        name = change.table.name
+        stop = None
         self._stored.create(name)
         with self._tables.alterations.locked(name):
             self._tables.alterations.await_batches()
             self._stored.forget()
-            migrations, table = self._stored.get(name), self._db.find(name)
+            migrations = self._stored.get(name)
+            table = self._db.find(name)
             if table is None:  # The rolled-back batch had created the table, so create it again.
                 self._db.create(name, change.table.columns, change.former)
                 return  # the batch is retried, and then requests the key change again
@@ -230,7 +236,9 @@ class PrimaryKeys:
 
         Otherwise return an error with the statements for the user to run.
         """
-        alterations, keys, options = self._tables.alterations, change.keys, self._options
+        alterations = self._tables.alterations
+        keys = change.keys
+        options = self._options
         columns = [table.column(key) or self._tables.identifier(key) for key in keys]
         pairs = zip(keys, columns, strict=True)
         added = {column: change.types[key] for key, column in pairs if column not in table.columns}
@@ -241,7 +249,8 @@ class PrimaryKeys:
             statements.insert(len(references), f"DELETE FROM {self._db.quote(table.name)}")
         former = f"the primary key ({', '.join(change.former)})" if change.former else "no primary key"
         cause = f"the table {table.name} has {former}, but its records have the key ({', '.join(keys)})"
-        mark, is_awaited = find_mark(change.record.headers), AWAITS_SNAPSHOT in change.record.headers
+        mark = find_mark(change.record.headers)
+        is_awaited = AWAITS_SNAPSHOT in change.record.headers
         is_safe = change.snapshot is not None or ((is_awaited or mark is not None) and not must_empty)
         if is_safe and options.evolves and not references:
             try:

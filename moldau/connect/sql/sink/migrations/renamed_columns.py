@@ -90,7 +90,8 @@ class RenamedColumns:
             version = record.original_topic or record.topic, header or b""
             if header is not None and (version not in versions or versions[version].value is None):
                 versions[version] = record
-        known, pending = set(map(identity, migrations.steps)), []
+        known = set(map(identity, migrations.steps))
+        pending = []
         for (_, header), record in versions.items():
             shown = shown_steps(record, steps_in(record, header), is_envelope=are_envelopes)
             pending += [step for step in shown if identity(step) not in known]
@@ -139,7 +140,8 @@ class RenamedColumns:
         if table is None:
             return None
         for step in migrations.steps:
-            schema, column = fields.get(step.old), table.column(step.old)
+            schema = fields.get(step.old)
+            column = table.column(step.old)
             if schema and column and column not in table.generated and self._retyped.garbles(table, column, schema):
                 return column, schema
         return None
@@ -153,7 +155,8 @@ class RenamedColumns:
         with self._tables.alterations.locked(name):
             self._tables.alterations.await_batches()
             self._stored.forget()
-            migrations, table = self._stored.get(name), self._db.find(name)
+            migrations = self._stored.get(name)
+            table = self._db.find(name)
             if table is None:  # The rolled-back batch had created the table with an outdated key type.
                 self._reused[name] = batch.fields
             elif garbled := self._garbled(table, migrations, batch.fields):
@@ -190,14 +193,17 @@ class RenamedColumns:
     def _migrate(self, name: TableName, pending: Sequence[Step], batch: _Batch, known_steps: int) -> None:
         """Apply the next renames, or clear a dropped column whose name is reused. The batch is then retried."""
         self._stored.create(name)
-        alterations, stop = self._tables.alterations, None
+        alterations = self._tables.alterations
+        stop = None
         with alterations.locked(name):
             alterations.await_batches()
             self._stored.forget()
-            migrations, table = self._stored.get(name), self._db.find(name)
+            migrations = self._stored.get(name)
+            table = self._db.find(name)
             if len(migrations.steps) != known_steps:  # Another task has already applied these steps.
                 return
-            planned, migrations.planned = migrations.planned, None
+            planned = migrations.planned
+            migrations.planned = None
             if planned and table and list(table.columns)[: len(planned.columns)] == planned.columns:
                 _complete(migrations, planned)
             elif steps := planned.steps if planned else pending:
@@ -257,7 +263,8 @@ class RenamedColumns:
         assumed to have applied the step by hand. If the table has both the old and the new column, this method merges
         their values at once.
         """
-        columns, stale = list(table.columns), dict.fromkeys(dropped)
+        columns = list(table.columns)
+        stale = dict.fromkeys(dropped)
         renames: list[tuple[str, str | None]] = []
         done: list[Step] = []
         for step in steps:
@@ -367,14 +374,17 @@ class RenamedColumns:
 
         Return whether values were copied. Raise UnusableTable if it is unclear which column has a row's latest value.
         """
-        has_values, schema = self._has_values(table, new), fields.get(step.new or "")
+        has_values = self._has_values(table, new)
+        schema = fields.get(step.new or "")
         # The user has already renamed the column, and added a new column with the old name.
         if has_values and step.old in fields and not self._has_values(table, old):
             return False
         # Merge only if it is clear which column is current. For a nullable field, it is not: a NULL in the old column
         # could be newer than a value in the new column.
         if not has_values or step.id.endswith(READ_AGAIN_SUFFIX) or (schema is not None and not schema.optional):
-            name, source, target = self._db.quote(table.name), self._db.quote(old), self._db.quote(new)
+            name = self._db.quote(table.name)
+            source = self._db.quote(old)
+            target = self._db.quote(new)
             self._db.execute(f"UPDATE {name} SET {target} = {source} WHERE {source} IS NOT NULL")
             return True
         statements = self._tables.alterations.rename(table, [(old, None)])
@@ -416,7 +426,8 @@ class RenamedColumns:
         migrations.dropped.remove(field)
         if table is None or (column := table.column(field)) is None or column in table.generated:
             return
-        schema, alterations = batch.fields[field], self._tables.alterations
+        schema = batch.fields[field]
+        alterations = self._tables.alterations
         has_others = self._has_others(table, migrations, batch)
         cause = f"the source of the table {table.name} dropped {field} and added it again"
         is_key = column in self._db.primary_key(table.name)
@@ -458,7 +469,8 @@ class RenamedColumns:
         If neither is possible, keep the column as it is. Raise UnusableTable if it would reject or corrupt the new
         values.
         """
-        cause, retyped = f"the source of the table {table.name} changed the type of {column}", self._retyped
+        cause = f"the source of the table {table.name} changed the type of {column}"
+        retyped = self._retyped
         if statements := retyped.as_text(table, column, schema):
             self._evolve(cause, statements)
             return
@@ -497,7 +509,9 @@ def _is_read_again(plan: Plan) -> bool:
 
 def _complete(migrations: Migrations, plan: Plan) -> None:
     """Record the plan's renames and drops as applied."""
-    migrations.steps, migrations.dropped, migrations.planned = migrations.steps + plan.steps, plan.dropped, None
+    migrations.steps = migrations.steps + plan.steps
+    migrations.dropped = plan.dropped
+    migrations.planned = None
 
 
 def _fields(records: Sequence[SinkRecord], are_envelopes: bool) -> dict[str, Schema | None]:

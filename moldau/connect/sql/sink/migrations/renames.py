@@ -33,7 +33,8 @@ _CACHED_HEADERS = 1000
 
 def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
     """Return the renames and drops in a record's header. Raise ValueError if the header is invalid."""
-    topic, seen = record.origin.topic, Moment.of(record)
+    topic = record.origin.topic
+    seen = Moment.of(record)
     return [Step(topic, old, new, step_id, seen) for old, new, step_id in _parsed(header)]
 
 
@@ -146,7 +147,9 @@ class Renamer:
         than the last change in the header. A change that came from another topic is included only if it is a rename.
         """
         listed = steps_in(record, header) if header else []
-        topic, known, pairs = record.origin.topic, set(map(identity, listed)), {(step.old, step.new) for step in listed}
+        topic = record.origin.topic
+        known = set(map(identity, listed))
+        pairs = {(step.old, step.new) for step in listed}
         start = max((at + 1 for at, step in enumerate(self._steps) if identity(step) in known), default=0)
         return [
             step

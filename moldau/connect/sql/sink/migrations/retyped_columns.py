@@ -23,7 +23,9 @@ from moldau.connect.sql.values import ColumnKind, kind_of
 
 _Type = TypeEngine[Any]
 
-_PLAIN, _BYTES, _BITS = "plain", "bytes", "bits"
+_PLAIN = "plain"
+_BYTES = "bytes"
+_BITS = "bits"
 _GROUPS: tuple[tuple[tuple[type[_Type], ...], str], ...] = (
     ((postgresql.BIT, mysql.BIT), _BITS),
     ((postgresql.INTERVAL,), "interval"),
@@ -61,7 +63,8 @@ class RetypedColumns:
         """
         if not self.differs(table, column, schema):
             return False
-        wanted, kind = self._wanted(schema), table.kinds[column]
+        wanted = self._wanted(schema)
+        kind = table.kinds[column]
         if _BYTES in (_group(table.columns[column]), _group(wanted)):
             return True
         if _group(wanted) == _BITS and kind in (ColumnKind.INTEGER, ColumnKind.BOOLEAN):
@@ -92,7 +95,8 @@ class RetypedColumns:
 
         The SQL deletes the column's values. For a key column, it drops the whole table.
         """
-        type_text, name = self._alterations.type_text(self._wanted(schema)), self._db.quote(table.name)
+        type_text = self._alterations.type_text(self._wanted(schema))
+        name = self._db.quote(table.name)
         if column in self._db.primary_key(table.name):
             by_whom = "the sink" if self._options.creates else "you"
             return (
@@ -115,7 +119,8 @@ class RetypedColumns:
         if len(columns) != 1 or table.traits.is_view or self._db.family == "generic":
             return None
         ((column, schema),) = columns.items()
-        cause, wanted = f"if the source has changed the type of {column}", self._wanted(schema)
+        cause = f"if the source has changed the type of {column}"
+        wanted = self._wanted(schema)
         is_cast = self._db.family == "postgresql" and table.kinds[column] is not ColumnKind.BYTES
         # PostgreSQL can cast the column to text in place, which keeps its values.
         if is_cast and isinstance(wanted, sa.Text):

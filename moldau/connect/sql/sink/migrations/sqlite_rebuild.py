@@ -99,7 +99,8 @@ def _one_line(sql: str) -> str:
 def _words(sql: str) -> list[str]:
     """Split SQL into words. A quoted text, a signed number or a group in parentheses is one word."""
     words: list[str] = []
-    depth, is_separated = 0, True
+    depth = 0
+    is_separated = True
     for token in _TOKEN.findall(sql):
         if depth or (token[0] in "-/+0123456789" and not is_separated and words[-1][-1] in "-/+eE"):
             words[-1] += token

@@ -35,7 +35,8 @@ _ENUMERATIONS = ("io.debezium.data.Enum", "io.debezium.data.EnumSet")
 _INTEGER_BITS = ((mysql.TINYINT, 8), (sa.SmallInteger, 16), (mysql.MEDIUMINT, 24), (sa.BigInteger, 64))
 _MYSQL_BYTES = {"tiny": 2**8 - 1, "": 2**16 - 1, "medium": 2**24 - 1}
 _MYSQL_LARGE = re.compile(r"(tiny|medium|)(?:text|blob)")
-_MYSQL_KEY_CHARACTERS, _MYSQL_MAX_SCALE = 768, 30
+_MYSQL_KEY_CHARACTERS = 768
+_MYSQL_MAX_SCALE = 30
 
 
 class Widening:
@@ -57,7 +58,8 @@ class Widening:
 
         Return the table's new description.
         """
-        options, alterations = self._options, self._tables.alterations
+        options = self._options
+        alterations = self._tables.alterations
         while options.insert_mode != "insert" and (identities := table.always_numbered - set(map(table.column, keys))):
             column = min(identities.intersection(map(table.column, fields)), default=None)
             if column is None or self._db.family != "postgresql":
@@ -143,7 +145,8 @@ class Widening:
         scale = (schema.scale or 0) if schema is not None and schema.type == "decimal" else 0
         if self._db.family != "sqlite" or scale < 1:
             return []
-        name, update = self._db.quote(column), f"UPDATE {self._db.quote(table.name)} SET {self._db.quote(column)} ="
+        name = self._db.quote(column)
+        update = f"UPDATE {self._db.quote(table.name)} SET {self._db.quote(column)} ="
         return [
             f"{update} printf('%.{scale}f', {name}) WHERE {name} GLOB '*[0-9]e[-+]*'",
             f"{update} {name} || '.' WHERE {name} NOT GLOB '*[^0-9-]*'",
@@ -180,7 +183,8 @@ class Widening:
 
         If it is, the values need not be examined.
         """
-        type_, kind = table.columns[column], table.kinds[column]
+        type_ = table.columns[column]
+        kind = table.kinds[column]
         if kind in (ColumnKind.TEXT, ColumnKind.BYTES):
             return self._length(table, column) is None
         if kind in (ColumnKind.JSON, ColumnKind.ANY, ColumnKind.OTHER):
@@ -197,7 +201,8 @@ class Widening:
                 return False
             return schema.type == "float" or not isinstance(type_, sa.REAL)
         if kind is ColumnKind.DECIMAL:
-            precision, scale = getattr(type_, "precision", None), getattr(type_, "scale", None) or 0
+            precision = getattr(type_, "precision", None)
+            scale = getattr(type_, "scale", None) or 0
             if precision is None or schema.scale is None or PRECISION not in schema.parameters:
                 return precision is None
             return bool(scale >= schema.scale and precision - scale >= int(schema.parameters[PRECISION]) - schema.scale)
@@ -208,7 +213,8 @@ class Widening:
 
     def _fits(self, table: SqlTable, column: str, values: Sequence[Any], schema: Schema | None) -> bool:
         """Return whether the column can store all these non-null values without being widened."""
-        type_, kind = table.columns[column], table.kinds[column]
+        type_ = table.columns[column]
+        kind = table.kinds[column]
         try:
             if kind is not ColumnKind.INTEGER or set(map(type, values)) != {int}:
                 values = self._db.fitted(table, column, values)
@@ -245,7 +251,9 @@ class Widening:
 
     def _wider(self, table: SqlTable, column: str, values: Sequence[Any], schema: Schema | None) -> _Type | None:
         """Return a wider column type that can hold these values. Return None if widening cannot help."""
-        type_, kind, family = table.columns[column], table.kinds[column], self._db.family
+        type_ = table.columns[column]
+        kind = table.kinds[column]
+        family = self._db.family
         wanted = debezium_types.new_column(schema, family, captured=True) if schema else column_type(None, values)
         assert wanted is not None
         wanted_kind = kind_of(wanted)
@@ -285,7 +293,8 @@ class Widening:
 
     def _string(self, table: SqlTable, column: str, values: Sequence[Any]) -> _Type:
         """Return a text type for the column that is long enough for these values."""
-        type_, longest = table.columns[column], max(map(len, map(text_of, values)))
+        type_ = table.columns[column]
+        longest = max(map(len, map(text_of, values)))
         if isinstance(type_, sa.CHAR):  # CHAR values arrive padded, so their length is the source column's length.
             return sa.CHAR(longest)
         # Prefer VARCHAR, because the column may be indexed and MySQL cannot fully index TEXT.

@@ -56,8 +56,10 @@ from moldau.serialization.repeated_records import REPEATED_ROW, REPEATED_TABLE
 logger = logging.getLogger("moldau.connect")
 
 _READ_AGAIN = "send the source a snapshot signal for the table"
-_TOPICS, _RUN = attrgetter("topic", "original_topic"), attrgetter("partition", "headers")
-_PARTITION, _HEADERS = attrgetter("partition"), attrgetter("headers")
+_TOPICS = attrgetter("topic", "original_topic")
+_RUN = attrgetter("partition", "headers")
+_PARTITION = attrgetter("partition")
+_HEADERS = attrgetter("headers")
 
 Write = Callable[[Sequence[SinkRecord]], None]
 
@@ -189,7 +191,8 @@ class GoneRows:
         for event in map(with_carrier_source, records):
             if event_kind(event) is not EventKind.CHANGE or self._tables.name(event) != copy.table:
                 continue
-            source, row = str(source_of(event)[1]), event.value.get("after")
+            source = str(source_of(event)[1])
+            row = event.value.get("after")
             flat = structs.replace(event, value=row or event.value.get("before"), value_schema=row_schema(event))
             # For a truncate event, which has no key, `key_of` raises an error. The caller then ends the check.
             key = repr(key_of(self._options, flat))
@@ -329,7 +332,8 @@ class GoneRows:
         emptied = progress.id if progress is not None and progress.phase is Phase.REMOVED else None
         kept: list[SinkRecord] = []
         for (headers, _), grouped in groupby(records, lambda record: (record.headers, record.key is None)):
-            mark, run = find_mark(headers), list(grouped)
+            mark = find_mark(headers)
+            run = list(grouped)
             # These records are written by key, so repeating them creates no duplicates.
             if not is_appended(run[0]):
                 kept += run
@@ -342,7 +346,8 @@ class GoneRows:
     def _follow(self, followed: _Followed, records: Sequence[SinkRecord], write: Write) -> None:
         """Write a table's records while tracking their snapshot, and store the progress if it has changed."""
         for (partition, headers), run in groupby(records, _RUN):
-            mark, progress = find_mark(headers), followed.progress
+            mark = find_mark(headers)
+            progress = followed.progress
             if progress is None and mark is None:
                 followed.tracking = Tracking.UNMARKED
                 followed.pending += run
@@ -372,7 +377,8 @@ class GoneRows:
             self._begin(followed, record, mark, is_proof=is_truncate or mark.carrier)
         progress = followed.progress
         assert progress is not None
-        is_own, is_late = mark is not None and mark.id == progress.id, progress.precedes(record, mark)
+        is_own = mark is not None and mark.id == progress.id
+        is_late = progress.precedes(record, mark)
         if mark is not None and is_own:
             if mark.state is SnapshotState.KEPT and followed.noting:
                 progress.phase = Phase.KEPT
@@ -380,7 +386,8 @@ class GoneRows:
                 # Writing the pending records can change the progress, so check again afterwards.
                 self._flush(followed, write)
                 if followed.noting and _is_overtaken(progress, record, mark):
-                    progress.phase, progress.is_overtaken = Phase.KEPT, True
+                    progress.phase = Phase.KEPT
+                    progress.is_overtaken = True
             elif mark.state is SnapshotState.STOPPED and followed.noting:
                 self._keep(followed, f"the source did not finish its snapshot; {_READ_AGAIN}")
             progress.advance(record, mark, is_truncate=is_truncate)
@@ -409,7 +416,9 @@ class GoneRows:
         `is_proof` is true if this record is the snapshot's very first record, or the truncate event itself. The sink
         then knows that it has not missed the beginning.
         """
-        copy, options, was_tracked = followed.copy, self._options, followed.tracking is not Tracking.NONE
+        copy = followed.copy
+        options = self._options
+        was_tracked = followed.tracking is not Tracking.NONE
         progress = followed.progress = SnapshotProgress(mark.id, Phase.NOTING, record.timestamp, is_moved=mark.moved)
         followed.tracking = Tracking.STORED
         is_truncate = mark.state is SnapshotState.TRUNCATED
@@ -474,7 +483,8 @@ class GoneRows:
 
         Rows with a stored key are not deleted when the current snapshot ends.
         """
-        records, followed.pending = self._without_repeats(followed.copy, followed.pending), []
+        records = self._without_repeats(followed.copy, followed.pending)
+        followed.pending = []
         if not records:
             return
         self._rows.on_written = partial(self._note, followed) if followed.notes_pending else None
@@ -520,10 +530,12 @@ class GoneRows:
 
         The rows are kept if deleting has become unsafe, for example because the table's key has changed.
         """
-        copy, progress = followed.copy, followed.noting
+        copy = followed.copy
+        progress = followed.noting
         if progress is None:
             return
-        table, keys = self._tables.get(copy.table), list(progress.keys)
+        table = self._tables.get(copy.table)
+        keys = list(progress.keys)
         self._writers.track(copy, followed.tracking)  # waits for the tasks that are writing older records
         if reason := self._sharing(copy):
             self._keep(followed, reason)
@@ -556,7 +568,8 @@ class GoneRows:
 
         That is the case once all partitions are past the snapshot's end, or after too many later records.
         """
-        progress, topic = followed.noting, followed.copy.topic
+        progress = followed.noting
+        topic = followed.copy.topic
         if progress is None or progress.expected is None:
             return
         # Look up the real partition count, because the known count is only a minimum.
@@ -591,7 +604,8 @@ class GoneRows:
             logger.log(level, "%s %s", self._connector, message)
         changed = {}
         for copy, followed in self._followed.items():
-            before, now = self._committed.get(copy), followed.progress
+            before = self._committed.get(copy)
+            now = followed.progress
             if now is not None and (before is None or (before.id, before.phase) != (now.id, now.phase)):
                 changed[copy] = now
             self._committed[copy] = now

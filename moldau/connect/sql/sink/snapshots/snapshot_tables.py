@@ -83,7 +83,8 @@ class SnapshotTables:
     def save(self, copy: Copy, progress: SnapshotProgress) -> None:
         """Store the snapshot progress of a table and topic. The caller must hold the exclusive lock for that pair."""
         # Do not sort the JSON, because the order of `progress.keys` must match the key table's columns.
-        connection, content = self._db.connection, msgspec.json.encode(progress).decode()
+        connection = self._db.connection
+        content = msgspec.json.encode(progress).decode()
         is_own = _PROGRESS.c.id == self._id(copy)
         if connection.scalar(sa.select(_PROGRESS.c.id).where(is_own).with_for_update()) is None:
             connection.execute(_PROGRESS.insert().values(id=self._id(copy), content=content))
@@ -112,7 +113,8 @@ class SnapshotTables:
     def _create_keys(self, name: TableName, target: SqlTable, columns: Sequence[str]) -> None:
         """Create a table for a snapshot's keys, with the target's key types. Record a failure in `_rejected`."""
         database = self._db
-        table, names = database.quote(name), ", ".join(_key_names(columns))
+        table = database.quote(name)
+        names = ", ".join(_key_names(columns))
         selected = ", ".join(map("{} AS {}".format, map(database.quote, columns), _key_names(columns)))
         select = f"SELECT {selected} FROM {database.quote(target.name)} WHERE 1 = 0"
         if database.family == "mysql":
@@ -153,7 +155,8 @@ class SnapshotTables:
         `keys` names the key columns. If it is empty, all rows are deleted.
         """
         quote = self._db.quote
-        target, noted = quote(copy.table), quote(self._keys_name(copy, snapshot))
+        target = quote(copy.table)
+        noted = quote(self._keys_name(copy, snapshot))
         statement = f"DELETE FROM {'ONLY ' * self._has_heirs(table)}{target}"
         if keys:
             same = (f"{target}.{quote(key)} = noted.{name}" for key, name in zip(keys, _key_names(keys), strict=True))
@@ -210,7 +213,8 @@ def _mysql_index(target: SqlTable, columns: Sequence[str]) -> str:
 
     The full columns can exceed MySQL's index limit, because the target table does not have to index them in full.
     """
-    room, parts = _MYSQL_KEY_CHARACTERS // len(columns), []
+    room = _MYSQL_KEY_CHARACTERS // len(columns)
+    parts = []
     for name, column in zip(_key_names(columns), columns, strict=True):
         declared = target.declared[column]
         is_long = (getattr(target.columns[column], "length", None) or 0) > room and not declared.startswith("bit")

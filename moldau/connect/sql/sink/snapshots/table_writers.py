@@ -35,7 +35,8 @@ from moldau.serialization.changes.wrappers import names_connector
 _SERVER_HEADER = "__debezium.context.connectorLogicalName"
 _NAME_MAX = 220  # leaves room for a prefix and a checksum in the column `topic`
 _HEARTBEATS = "__debezium-heartbeat"
-_FOREIGN, _UNKNOWN = f"{OLDER_ROWS}foreign", f"{OLDER_ROWS}unknown"
+_FOREIGN = f"{OLDER_ROWS}foreign"
+_UNKNOWN = f"{OLDER_ROWS}unknown"
 
 
 class Copy(NamedTuple):
@@ -101,7 +102,8 @@ class TableWriters:
 
         Each registration is committed in its own transaction.
         """
-        number, topic_text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
+        number = _number(self._db, copy.table)
+        topic_text = _text(TOPIC_WRITER, copy.topic)
         names = (pair for source in sources for pair in zip(WRITERS[1:], source, strict=True))
         texts = {_text(kind, name) for kind, name in names if name is not None}
         for text in (topic_text, *sorted(texts)):
@@ -152,7 +154,8 @@ class TableWriters:
             copy: The table and its topic.
             is_routed: Whether a routing transform chose the topic. Several capture connectors may then write to it.
         """
-        number, columns = _number(self._db, copy.table), OFFSETS.c
+        number = _number(self._db, copy.table)
+        columns = OFFSETS.c
         select = sa.select(columns.connector, columns.topic)
         older = {text for _, text in self._db.connection.execute(select.where(columns.partition == number))}
         if _FOREIGN in older:
@@ -172,7 +175,8 @@ class TableWriters:
 
         The lock lasts until the transaction ends.
         """
-        number, text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
+        number = _number(self._db, copy.table)
+        text = _text(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
         if (tracking := self._db.connection.scalar(select)) is None:  # The row was deleted by hand, so insert it again.
             self._insert(number, text)
@@ -193,7 +197,8 @@ class TableWriters:
             copy: The table and its topic.
             may_write: Returns whether a topic's records may go to the table. It is called for unregistered topics.
         """
-        number, columns = _number(self._db, copy.table), OFFSETS.c
+        number = _number(self._db, copy.table)
+        columns = OFFSETS.c
         is_relevant = sa.or_(columns.connector == self._connector, columns.partition == number)
         rows = self._db.connection.execute(sa.select(columns.topic, columns.partition).where(is_relevant)).all()
         names: dict[str, set[str]] = defaultdict(set)

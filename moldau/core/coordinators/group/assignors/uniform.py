@@ -153,7 +153,8 @@ class _HeterogeneousBalancer:
         # harm, because no member both gives and takes. Large shares only shrink and small shares only grow, until they
         # meet.
         while largest:
-            (minus_most, giver), (least, taker) = largest[0], smallest[0]
+            minus_most, giver = largest[0]
+            least, taker = smallest[0]
             if -minus_most - least <= 1:
                 break
             builder.give(taker, topic_id, builder.take(giver, topic_id, 1))

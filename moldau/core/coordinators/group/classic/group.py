@@ -177,7 +177,8 @@ class ClassicGroup:
         out: CoordinatorResult,
     ) -> None:
         """Give a new id to a static member that rejoined without its member id, and fence the old id."""
-        old_id, leader_before = member.member_id, self.members.leader
+        old_id = member.member_id
+        leader_before = self.members.leader
         self.members.complete_join(member, JoinResult(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
         self.members.complete_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
         self.timers.cancel(self._session(old_id))

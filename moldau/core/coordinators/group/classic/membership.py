@@ -65,7 +65,8 @@ class ClassicMembership:
     def rename(self, member: ClassicGroupMember, member_id: str) -> None:
         """Change a member's id, keeping its leadership and sync status."""
         old_id = member.member_id
-        was_unsynced, was_leader = old_id in self.unsynced, self.leader == old_id
+        was_unsynced = old_id in self.unsynced
+        was_leader = self.leader == old_id
         self.take(old_id)
         member.member_id = member_id
         self.put(member)

@@ -74,7 +74,8 @@ def with_stored_names(assignment: bytes, image: MetadataImage, tenant: Tenant) -
     Return empty bytes if the assignment is malformed.
     """
     try:
-        version, message = version_of(assignment), read(ConsumerProtocolAssignment, assignment)
+        version = version_of(assignment)
+        message = read(ConsumerProtocolAssignment, assignment)
     except CorruptData:
         return b""
     for assigned in message.assigned_partitions:

@@ -11,7 +11,8 @@ def describe_consumer_group(group: ConsumerGroup, assignor: str) -> ConsumerGrou
     members = []
     for member_id, subscription in group.subscriptions.items():
         current = group.current_assignment(member_id)
-        assigned, target = owned_partitions(current), group.target.get(member_id, NO_PARTITIONS)
+        assigned = owned_partitions(current)
+        target = group.target.get(member_id, NO_PARTITIONS)
         members.append(ConsumerMemberDescription(member_id, subscription, current.epoch, assigned, target))
     return ConsumerGroupDescription(
         group.group_id, group.state, group.epoch, group.target_epoch.epoch, assignor, tuple(members)

@@ -96,7 +96,9 @@ class ConsumerGroup:
 
     def apply(self, change: ConsumerGroupChange) -> None:
         """Apply one decoded record to the group's state."""
-        kind, name, value = change.kind, change.name, change.value
+        kind = change.kind
+        name = change.name
+        value = change.value
         if kind is ConsumerGroupRecordType.ASSIGNMENT:
             self._set_assignment(name, value)
         elif kind is ConsumerGroupRecordType.MEMBER:
@@ -141,14 +143,17 @@ class ConsumerGroupDraft(ConsumerGroup):
     def __init__(self, group: ConsumerGroup) -> None:
         """Copy a consumer group into a draft, which collects a log record for each change."""
         super().__init__(group.group_id)
-        self.epoch, self.topics_hash = group.epoch, group.topics_hash
+        self.epoch = group.epoch
+        self.topics_hash = group.topics_hash
         self.subscriptions = dict(group.subscriptions)
         self.assignments = dict(group.assignments)
-        self.target, self.target_epoch = dict(group.target), group.target_epoch
+        self.target = dict(group.target)
+        self.target_epoch = group.target_epoch
         self.regexes = dict(group.regexes)
         self.instances = dict(group.instances)
         self.owners = dict(group.owners)
-        self.has_topics_record, self.seen_topics = group.has_topics_record, group.seen_topics
+        self.has_topics_record = group.has_topics_record
+        self.seen_topics = group.seen_topics
         self.records: list[CoordinatorRecord] = []
 
     def put(self, kind: ConsumerGroupRecordType, value: object, name: str = "") -> None:

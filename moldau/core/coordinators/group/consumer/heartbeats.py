@@ -157,7 +157,8 @@ def replace_static_member(draft: ConsumerGroupDraft, member_id: str, instance_id
     old_id = draft.instances.get(instance_id) if instance_id is not None else None
     if old_id is None or old_id == member_id:
         return draft.subscriptions.get(member_id, NO_SUBSCRIPTION)
-    subscription, current = draft.subscriptions[old_id], draft.current_assignment(old_id)
+    subscription = draft.subscriptions[old_id]
+    current = draft.current_assignment(old_id)
     target = draft.target.get(old_id, NO_PARTITIONS)
     draft.remove_member(old_id)
     draft.put(ConsumerGroupRecordType.MEMBER, subscription, member_id)
@@ -225,7 +226,8 @@ def _resolve(draft: ConsumerGroupDraft, regex_before: str, rules: HeartbeatConte
     wanted = sorted(used if is_stale else used - draft.regexes.keys())
     if not wanted:
         return None
-    prefix, may_describe = prefix_of(rules.image, draft.group_id), rules.may_describe
+    prefix = prefix_of(rules.image, draft.group_id)
+    may_describe = rules.may_describe
     names = [
         name[len(prefix) :]
         for name in rules.image.topics_by_name

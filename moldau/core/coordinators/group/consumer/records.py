@@ -71,7 +71,8 @@ class ConsumerGroupChange(NamedTuple):
     value: Any
 
 
-_KEYS, _VALUES = declared_in([stored], "coordinator-key"), declared_in([stored], "coordinator-value")
+_KEYS = declared_in([stored], "coordinator-key")
+_VALUES = declared_in([stored], "coordinator-value")
 # The keys of these types hold only the group id.
 _OF_GROUPS = frozenset({ConsumerGroupRecordType.GROUP, ConsumerGroupRecordType.TOPICS, ConsumerGroupRecordType.TARGET})
 
@@ -164,7 +165,8 @@ def _write_epochs(epochs: PartitionEpochs) -> list[stored.TopicPartitions]:
     written = []
     for topic_id in sorted(epochs):
         partitions = sorted(epochs[topic_id].items())
-        indexes, since = [partition for partition, _ in partitions], [epoch for _, epoch in partitions]
+        indexes = [partition for partition, _ in partitions]
+        since = [epoch for _, epoch in partitions]
         written.append(stored.TopicPartitions(topic_id, indexes, since))
     return written
 

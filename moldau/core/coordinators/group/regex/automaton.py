@@ -28,7 +28,9 @@ EFFORT_MAX = 100_000
 _FINAL = 1
 
 # What is on one side of a position: a word character, another character, or the start or end of the name.
-_WORD, _OTHER, _EDGE = "word", "other", "edge"
+_WORD = "word"
+_OTHER = "other"
+_EDGE = "edge"
 
 # The dead state: no name that continues with this character matches.
 _NOWHERE = -1
@@ -131,7 +133,10 @@ class Dfa:
             self._add(reached, before)
 
     def matches(self, name: str) -> bool:
-        rows, columns, others, row = self._rows, self._columns, self._others, 0
+        rows = self._rows
+        columns = self._columns
+        others = self._others
+        row = 0
         for character in name:
             row = rows[row][columns.get(character, others)]
             if row == _NOWHERE:

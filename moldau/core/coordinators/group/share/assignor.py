@@ -23,7 +23,8 @@ def assign(subscriptions: Mapping[str, frozenset[bytes]], partitions: Partitions
     assigned: dict[str, dict[bytes, list[int]]] = {member_id: {} for member_id in member_ids}
     for subscribers, row in rows.items():
         for number, member_id in enumerate(subscribers):
-            first, end = number * len(row) // len(subscribers), -(-(number + 1) * len(row) // len(subscribers))
+            first = number * len(row) // len(subscribers)
+            end = -(-(number + 1) * len(row) // len(subscribers))
             for topic_id, index in row[first:end]:
                 assigned[member_id].setdefault(topic_id, []).append(index)
     return {

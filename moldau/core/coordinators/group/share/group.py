@@ -17,7 +17,8 @@ from moldau.core.protocol import codec
 from moldau.core.protocol.schema import declared_in
 from moldau.core.protocol.stored import share_groups as stored
 
-_KEYS, _VALUES = declared_in([stored], "coordinator-key"), declared_in([stored], "coordinator-value")
+_KEYS = declared_in([stored], "coordinator-key")
+_VALUES = declared_in([stored], "coordinator-value")
 # These tables map each key type to its field in ShareGroup. Keep their order: tombstones are written in this order, and
 # Kafka cannot replay them in any other.
 _OF_MEMBER: dict[type[Any], str] = {

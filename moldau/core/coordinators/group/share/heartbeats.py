@@ -31,7 +31,8 @@ class ShareHeartbeat(NamedTuple):
 
 def check_member(group: ShareGroup, request: ShareHeartbeat, max_size: int) -> Refusal | None:
     """Check the group's size and a heartbeat's member id and epoch. Return Kafka's error, if any."""
-    member_id, epoch = request.member_id, request.epoch
+    member_id = request.member_id
+    epoch = request.epoch
     if member_id not in group.members:
         if epoch != LEAVING_EPOCH and len(group.members) >= max_size:
             text = f"The share group has reached its maximum capacity of {max_size} members."
@@ -40,7 +41,8 @@ def check_member(group: ShareGroup, request: ShareHeartbeat, max_size: int) -> R
             text = f"Member {member_id} is not a member of group {group.group_id}."
             return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, text)
     current = group.assignment_of(member_id)
-    known, previous = current.member_epoch, current.previous_member_epoch
+    known = current.member_epoch
+    previous = current.previous_member_epoch
     if epoch in (JOINING_EPOCH, LEAVING_EPOCH, known, previous):
         return None
     detail = "" if epoch > known else f", and it does not match the previous member epoch ({previous})"
@@ -88,7 +90,8 @@ def update_target(draft: ShareGroup, image: MetadataImage, interval_ms: int, wal
 
 def reconcile(draft: ShareGroup, member_id: str, image: MetadataImage) -> bool:
     """Give a member its target assignment, and return whether its partitions changed."""
-    current, target = draft.assignment_of(member_id), draft.targets.get(member_id)
+    current = draft.assignment_of(member_id)
+    target = draft.targets.get(member_id)
     subscribed = topic_ids(draft.members[member_id].subscribed_topic_names, image)
     topics = [
         stored.TopicPartitions(topic.topic_id, topic.partitions)

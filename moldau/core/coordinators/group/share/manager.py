@@ -66,7 +66,8 @@ class ShareGroupManager:
 
     def _stay(self, draft: ShareGroup, request: ShareHeartbeat, now: ClockReading) -> ShareHeartbeatResult:
         """Apply the heartbeat of a member that joins or stays, reset its session and build the result."""
-        member_id, image = request.member_id, self._world.image_of(draft.group_id)
+        member_id = request.member_id
+        image = self._world.image_of(draft.group_id)
         settings = self._world.share_config.of_group(image, draft.group_id)
         has_missed_response = request.epoch != draft.assignment_of(member_id).member_epoch
         heartbeats.update_member(draft, request, image)
@@ -78,7 +79,8 @@ class ShareGroupManager:
         is_changed = heartbeats.reconcile(draft, member_id, image)
         deadline_ms = now.monotonic_ms + settings.share_session_timeout_ms
         self._timers.set((TimerKind.SESSION, draft.group_id, member_id), deadline_ms)
-        current, needs_state = draft.assignment_of(member_id), bool(topic_state.missing(draft, image))
+        current = draft.assignment_of(member_id)
+        needs_state = bool(topic_state.missing(draft, image))
         interval_ms = settings.share_heartbeat_interval_ms
         if not current.assigned_partitions and (needs_state or current.member_epoch < draft.metadata.epoch):
             interval_ms = min(interval_ms, WAITING_INTERVAL_MS)

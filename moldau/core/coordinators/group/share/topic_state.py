@@ -129,7 +129,8 @@ def _write(
 
     to_delete = [TopicInfo(topic_id, existing[topic_id].name) for topic_id in sorted(deleting) if topic_id in existing]
     topics = listed(initialized)
-    names, ids = {topic.topic_name for topic in topics}, {topic_id for topic_id, _ in initialized}
+    names = {topic.topic_name for topic in topics}
+    ids = {topic_id for topic_id, _ in initialized}
     gone = [
         topic for topic in draft.topics.initialized_topics if topic.topic_id in ids and topic.topic_name not in names
     ]

@@ -226,7 +226,8 @@ class SaslAuthenticator:
         # A token can expire during the SASL exchange, so check it again.
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():
             return "the token has expired"
-        image, principal = self._ctx.image, f"User:{self.dialogue.user}"
+        image = self._ctx.image
+        principal = f"User:{self.dialogue.user}"
         if self.dialogue.mechanism in SCRAM and not self._credential_exists(image):
             return "the credential was deleted"
         if problem := login_problem(image.tenants, principal, self.dialogue.tenant):
@@ -258,7 +259,8 @@ class SaslAuthenticator:
         - A restarted controller uses the metadata on its disk. Users of tenants are excluded, because the committed
           image could not yet confine them to their tenant.
         """
-        image, stored = self._ctx.image, self._logins.stored
+        image = self._ctx.image
+        stored = self._logins.stored
         on_controller_listener = self._ctx.services.of_clients is not None
         if on_controller_listener and METADATA_VERSION not in image.features and self._logins.initial_users is not None:
             return self._logins.initial_users
@@ -271,7 +273,8 @@ class SaslAuthenticator:
         """Whether the login used a credential from uncommitted metadata, and that credential has since changed."""
         if self._provisional is None:
             return False
-        name, (mechanism, used) = self._scram_name, self._provisional
+        name = self._scram_name
+        mechanism, used = self._provisional
         return scram.find(self._credentials(name), name, mechanism) != used
 
     def _tenant_id(self, user: str) -> str | None:

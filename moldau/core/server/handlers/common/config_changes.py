@@ -103,7 +103,8 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
         # the controller is not validated, because the affected broker may be down.
         return None
     if kind == ResourceType.BROKER:
-        config, view = ctx.config, ctx.config_view
+        config = ctx.config
+        view = ctx.config_view
         problem = dynamic_config.alteration_problem(
             ctx.image, alteration, view.options, config.node_id, config.log_dirs
         )

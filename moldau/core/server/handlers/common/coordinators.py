@@ -39,7 +39,8 @@ def named_partitions(ctx: RequestContext, partitions: Partitions) -> list[tuple[
 
     Deleted topics, and topics that the client's tenant can no longer access, are omitted.
     """
-    tenant, topics = ctx.tenant, ctx.image.topics_by_id
+    tenant = ctx.tenant
+    topics = ctx.image.topics_by_id
     return [
         (topic_id, topics[topic_id].name, sorted(indexes))
         for topic_id, indexes in partitions.items()

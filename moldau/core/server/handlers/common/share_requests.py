@@ -87,7 +87,8 @@ def acknowledge(
         elif not batches:
             results[place] = CONFIRMED
         else:
-            has_valid_batches, loaded = True, session.group.partitions.get(place)
+            has_valid_batches = True
+            loaded = session.group.partitions.get(place)
             results[place] = UNKNOWN_PARTITION if loaded is None else loaded.acknowledge(session.member_id, batches)
     if has_valid_batches:
         return results
@@ -98,7 +99,9 @@ def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
     """Return whether acknowledgement batches are in offset order and have valid types."""
     previous = -1
     for batch in batches:
-        first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
+        first = batch.first_offset
+        last = batch.last_offset
+        types = batch.acknowledge_types
         if not previous <= first <= last or len(types) not in (1, last - first + 1):
             return False
         if min(types) < GAP or max(types) > highest_type:

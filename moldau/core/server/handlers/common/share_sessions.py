@@ -9,10 +9,12 @@ from moldau.security.tenants.limit_reached import LimitReached
 
 def admits_share_session(ctx: RequestContext, group_id: str, member_id: str) -> bool:
     """Return whether the client's tenant may open this share session. A rejection is counted and logged."""
-    account, sessions = ctx.account, ctx.services.share.sessions
+    account = ctx.account
+    sessions = ctx.services.share.sessions
     if account is None or (group_id in sessions.groups and member_id in sessions.groups[group_id].sessions):
         return True
-    tenant, percentage = account.tenant, account.config.share_sessions_percentage
+    tenant = account.tenant
+    percentage = account.config.share_sessions_percentage
     used = sum(len(group.sessions) for group in sessions.groups.values() if group.group_id.startswith(tenant.prefix))
     if 100 * used < percentage * sessions.config.sessions_max:
         return True

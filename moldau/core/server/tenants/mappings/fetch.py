@@ -28,7 +28,8 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
     """Make a tenant's Fetch endpoint add and remove the tenant's topic prefix, and reject follower fetches."""
-    api, by_id = endpoint.api, endpoint.version >= TOPIC_IDS_SINCE
+    api = endpoint.api
+    by_id = endpoint.version >= TOPIC_IDS_SINCE
 
     def fetch(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
         """Handle a tenant's Fetch request, after converting its topic names to the stored names."""
@@ -53,7 +54,9 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
 def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
     """Wrap the Fetch encoder to hide topics from the tenant. A forbidden topic id is reported as unknown."""
-    encode, metadata, prefix = endpoint.encode_chunks, view.services.controller.writer, view.tenant.prefix
+    encode = endpoint.encode_chunks
+    metadata = view.services.controller.writer
+    prefix = view.tenant.prefix
 
     def checked(answer: FetchResponse) -> list[Any]:
         """Encode a Fetch response. Topics that the tenant may not see are reported as unknown."""

@@ -32,7 +32,8 @@ from moldau.security.acl import AclOperation
 
 def _describable(scope: TenantScope) -> list[str]:
     """Return the sorted names, as the tenant sees them, of the topics that the client may describe."""
-    ask, own_topic = AccessCheck(scope.ctx), scope.tenant.own_topic
+    ask = AccessCheck(scope.ctx)
+    own_topic = scope.tenant.own_topic
     return sorted(own_topic(name) or "" for name in scope.view.topics() if ask.topic(AclOperation.DESCRIBE, name))
 
 
@@ -41,7 +42,9 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
 
     A response with an error is not cached, because the next such request may have to be audited, or may create a topic.
     """
-    ctx, version, topics = scope.ctx, scope.version, request.topics or []
+    ctx = scope.ctx
+    version = scope.version
+    topics = request.topics or []
     asks_for_all = request.topics is None or (version == 0 and not topics)
     if len(topics) > CACHED_TOPICS_MAX:
         return serve(request)
@@ -76,7 +79,8 @@ def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequ
     The broker's handler sorts by full names, which include the owner's prefix. The two orders can differ if other
     tenants share topics with this tenant.
     """
-    cursor, asked = request.cursor, {topic.name for topic in request.topics}
+    cursor = request.cursor
+    asked = {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
         return serve(request)  # the handler rejects the invalid cursor
     first = "" if cursor is None else cursor.topic_name
@@ -87,7 +91,8 @@ def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequ
         if not left:
             response.next_cursor = NextCursor(run[0], 0)
             break
-        topics, start = [TopicRequest(name) for name in run], cursor if run[0] == first else None
+        topics = [TopicRequest(name) for name in run]
+        start = cursor if run[0] == first else None
         page = serve(changed(request, topics=topics, response_partition_limit=left, cursor=start))
         response.topics += page.topics
         response.next_cursor = page.next_cursor

@@ -37,11 +37,14 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
     It applies only if the topics exist and belong to the tenant.
     """
-    general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
+    general = endpoint.handle
+    prefix = view.tenant.prefix
+    by_id = endpoint.version >= IDS_SINCE
     # Caches the stored name of each of the tenant's topic names. A topic id maps to "". If the topics shared with the
     # tenant change, the endpoint is replaced, and this cache is discarded with it.
     known: dict[str | bytes, str] = {}
-    unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
+    unguarded = AFTER_FAST_PATH.get(handler, handler)
+    services = view.services
 
     def learn(name: str, topic_id: bytes) -> str | None:
         """Cache and return a topic's name with the tenant's prefix, or None if the tenant owns no such topic.
@@ -67,7 +70,8 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
             request.topic = stored
             # Check the cached permissions here instead of calling the ACL guard. This saves two function calls, which
             # makes up for the cost of mapping the name.
-            writable, records = ctx.writable, request.records
+            writable = ctx.writable
+            records = request.records
             if (
                 writable is not None
                 and writable[0] is services.authorizer
@@ -85,7 +89,8 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
                 answer.response.responses[0].name = name
                 return answer
             return then(TenantScope(ctx, view, ProduceRequest(), version), answer, lambda result: _named(result, name))
-        topics, transactional_id = request.topic_data, request.transactional_id
+        topics = request.topic_data
+        transactional_id = request.transactional_id
         for topic in topics:
             if (topic.name or topic.topic_id) not in known and learn(topic.name, topic.topic_id) is None:
                 return general(ctx, request, version)

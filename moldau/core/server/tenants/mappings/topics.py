@@ -54,12 +54,14 @@ def _create_if_allowed(scope: TenantScope, request: CreateTopicsRequest, serve: 
 
 def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serve: Serve) -> Any:
     """Serve a tenant's DeleteTopics, rejecting the topics that another tenant shares with it."""
-    tenant, by_id = scope.tenant, scope.ctx.image.topics_by_id
+    tenant = scope.tenant
+    by_id = scope.ctx.image.topics_by_id
     rows: list[DeletableTopicResult] = []
 
     def passes(topic: DeleteTopicState) -> bool:
         """Return whether a topic's deletion may proceed. Add an error result for another tenant's shared topic."""
-        name, known = topic.name, by_id.get(topic.topic_id)
+        name = topic.name
+        known = by_id.get(topic.topic_id)
         if name is None and known is not None:
             name = tenant.aliases.get(known.name)
         if name is None or name not in tenant.shares:

@@ -74,7 +74,8 @@ def _postponed_join(node: Join, needed: set[str], translation: Translation) -> P
     The join's inputs may have conditions on now() too. If the join does not need these conditions to limit its state,
     they are moved after the join. The kind of join decides which side's conditions can be moved.
     """
-    conditions, kept = _own_conditions(node), needed | fields_in(*node.conditions)
+    conditions = _own_conditions(node)
+    kept = needed | fields_in(*node.conditions)
     node = replace(node, conditions=[condition for condition in node.conditions if condition not in conditions])
     left, of_left = _postponed(node.left, kept, translation)
     if node.is_lookup or (constant_table(node.right) is not None and not has_clock_condition(node.right)):
@@ -85,10 +86,12 @@ def _postponed_join(node: Join, needed: set[str], translation: Translation) -> P
         right, of_right = _postponed(node.right, kept, translation)
         is_bounded = has_time_bound(node, left, right, translation)
         if is_bounded and node.kind in ("inner", "right"):
-            conditions, of_right = [*of_right, *conditions], []
+            conditions = [*of_right, *conditions]
+            of_right = []
         node = replace(node, right=as_node(_applied(right, of_right, kept, translation)))
     if is_bounded and node.kind not in ("right", "outer"):
-        conditions, of_left = [*of_left, *conditions], []
+        conditions = [*of_left, *conditions]
+        of_left = []
     elif node.kind in ("left", "anti"):
         parts = [part for condition in of_left for part in comparisons(condition)]
         conditions = [part for part in parts if _is_upper_bound(part, translation)]
@@ -107,7 +110,8 @@ def _time_lead_ms(time: exp.Expr, relation: Relation) -> int | None:
     """Return how far `time` can exceed the event time of a later record. Return None if that is unknown."""
     lead = relation.grace
     if isinstance(time, exp.Cast):  # A cast can shift a time by the offset of a time zone.
-        time, lead = bare(time.this), lead + timedelta(hours=14)
+        time = bare(time.this)
+        lead = lead + timedelta(hours=14)
     is_event_time = isinstance(time, exp.Column) and time.name in relation.times
     return lead // timedelta(milliseconds=1) - relation.times[time.name] if is_event_time else None
 
@@ -130,7 +134,8 @@ def _applied(
         timed, (time,) = as_fields(as_node(relation), [("time", value)], translation)
         kept = {*needed, time, *fields_in(*(later.time for later in bounds[index + 1 :]))}
         relation = translation.selected(translation.build(timed, kept), kept)
-        source, register = relation.stream._step, relation.stream._register
+        source = relation.stream._step
+        register = relation.stream._register
         name = translation.step_name("expiring" if operator.startswith(">") else "waiting")
         limit = translation.scalars.compiled(bound, {NOW: TIMESTAMP_TZ})
         # Partition by the key if there is one, so that the old and the new row of an update are passed on in the same

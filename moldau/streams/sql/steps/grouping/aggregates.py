@@ -31,7 +31,8 @@ def translate_call(name: str, call: Call, columns: AggregateColumns) -> exp.Expr
     if "quantile" in call.name and call.order:
         advice = "remove it; for DESC, use a negative fraction, as in quantile_disc(x, -0.2)"
         raise SqlError(f"ORDER BY inside {call.name}(...) is not supported: {advice}", call.at)
-    result, kind = AGGREGATES[call.name](AggregateCall(name, call, columns)), columns.translation.types[name]
+    result = AGGREGATES[call.name](AggregateCall(name, call, columns))
+    kind = columns.translation.types[name]
     return result if columns.translation.type_of(result) == kind else formula(f"CAST(x AS {kind})", x=result)
 
 
@@ -99,12 +100,15 @@ def _extreme(call: AggregateCall, *, is_highest: bool) -> exp.Expr:
 
 def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = False) -> exp.Expr:
     """Translate `arg_min` or `arg_max`, which return a value from the row with the lowest or highest rank."""
-    value, by = call.value, call.arguments[1]
+    value = call.value
+    by = call.arguments[1]
     if call.order:  # ORDER BY breaks ties
         value = formula("CASE WHEN y IS NOT NULL THEN x END", x=boxed(value) if keeps_nulls else value, y=by)
-        rank, is_highest = call.sort_key([Ordering(by, is_highest, has_nulls_first=False), *call.order]), False
+        rank = call.sort_key([Ordering(by, is_highest, has_nulls_first=False), *call.order])
+        is_highest = False
     else:
-        value, rank = boxed(value) if keeps_nulls else value, call.comparable(by)
+        value = boxed(value) if keeps_nulls else value
+        rank = call.comparable(by)
     if len(call.arguments) > 2:
         return _null_if_empty(call.best(value, rank, _list_size(call, 2), is_highest=is_highest))
     return formula("x[1][1]" if keeps_nulls else "x[1]", x=call.best(value, rank, is_highest=is_highest))
@@ -142,7 +146,8 @@ def _quantile_at(call: AggregateCall, fraction: float) -> exp.Expr:
         return call.column(dsl.quantile(of, fraction, nan_is_largest=True), DOUBLE)
     estimate = call.column(dsl.approx_quantile(of, fraction), DOUBLE)
     # Clamp the estimate to the range of the values, because it could otherwise overflow their type.
-    low, high = call.column(dsl.min(of), DOUBLE), call.column(dsl.max(of), DOUBLE)
+    low = call.column(dsl.min(of), DOUBLE)
+    high = call.column(dsl.max(of), DOUBLE)
     return formula("CASE WHEN x < low THEN low WHEN x > high THEN high ELSE x END", x=estimate, low=low, high=high)
 
 
@@ -171,7 +176,8 @@ def _statistic(text: str, call: AggregateCall) -> exp.Expr:
         return _from_list(call)
     if call.is_distinct:
         raise call.error(f"{call.function} cannot have DISTINCT: use SELECT DISTINCT in a subquery")
-    y, x = _as_double(call, call.value), _as_double(call, call.arguments[-1])
+    y = _as_double(call, call.value)
+    x = _as_double(call, call.arguments[-1])
     pair = x
     if len(call.arguments) > 1:
         complete = "CASE WHEN x IS NOT NULL AND y IS NOT NULL THEN {} END"

@@ -89,7 +89,8 @@ def _aggregated(
     source: Relation, by: Mapping[str, Expr], columns: AggregateColumns, window: GroupWindow | None
 ) -> Stream:
     """Add the DSL steps that compute the inputs, group them and aggregate them. Return the results."""
-    translation, stream = columns.translation, source.stream
+    translation = columns.translation
+    stream = source.stream
     if not set(columns.inputs) <= set(source.fields):
         stream = translation.selected(replace(source, key=None), (), dict(sorted(columns.inputs.items()))).stream
     grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
@@ -126,7 +127,8 @@ def _with_bounds(
     if isinstance(window := closing.window, Session):
         return replace(relation, times={name: -1 - offset for name, offset in closing.ends.items()})
     offsets = {**closing.starts, **{name: window.size_ms + offset for name, offset in closing.ends.items()}}
-    last_ms, every_ms = window.size_ms - 1, slide_ms(window)
+    last_ms = window.size_ms - 1
+    every_ms = slide_ms(window)
     start_ms = last_ms // every_ms * every_ms
     windows = {name: WindowBound(every_ms, offset - start_ms) for name, offset in offsets.items()}
     return replace(relation, times={name: last_ms - offset for name, offset in offsets.items()}, windows=windows)

@@ -55,7 +55,8 @@ class AggregateColumns:
                 # old totals are not reused after the expression is edited.
                 like = f"{text[:_READABLE_LENGTH]}_{crc32(text.encode()):08x}"
                 name = self.translation.new_field(like, self.translation.type_of(value))
-            self._inputs_by_text[text], self.inputs[name] = name, value
+            self._inputs_by_text[text] = name
+            self.inputs[name] = value
         return col(self._inputs_by_text[text])
 
     def equality_key(self, value: exp.Expr) -> exp.Expr:
@@ -70,7 +71,8 @@ class AggregateColumns:
         text = f"{aggregate!r} {kind}"
         if text not in self._aggregates_by_text:
             name = self.translation.new_field(f"{aggregate.kind}_{crc32(text.encode()):08x}", kind)
-            self._aggregates_by_text[text], self.aggregates[name] = name, aggregate
+            self._aggregates_by_text[text] = name
+            self.aggregates[name] = aggregate
         return field(self._aggregates_by_text[text])
 
     def column_for(self, name: str) -> str:

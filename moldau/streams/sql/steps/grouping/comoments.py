@@ -72,7 +72,8 @@ def _sums_of(value: float | Sequence[float], sign: int) -> ProductSums:
     first, second = (value, value) if isinstance(value, float | int) else value
     if not (math.isfinite(first) and math.isfinite(second)):
         return ProductSums(sign, sign)
-    (x, x_unit), (y, y_unit) = first.as_integer_ratio(), second.as_integer_ratio()
+    x, x_unit = first.as_integer_ratio()
+    y, y_unit = second.as_integer_ratio()
     unit = max(x_unit, y_unit)
     x, y = x * (unit // x_unit), y * (unit // y_unit)
     return ProductSums(sign, 0, unit.bit_length() - 1, sign * x, sign * y, sign * x * y)

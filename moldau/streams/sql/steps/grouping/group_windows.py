@@ -59,7 +59,8 @@ def grouped_input(node: Aggregation, read: set[str], translation: Translation) -
 
     `read` holds the fields that the aggregate functions read.
     """
-    source, steps = node.input, list[RowStep]()
+    source = node.input
+    steps = list[RowStep]()
     while isinstance(source, RowStep):
         steps.insert(0, source)
         source = source.input
@@ -128,7 +129,8 @@ def _windowed_input(
     The query's window is used directly if possible. Otherwise each row gets its bounds as fields, and the DSL window
     only decides when a group is complete. The window is None if the query's time is unrelated to event time.
     """
-    window, needed = window_of(source, translation), read | fields_in(*node.groups.values())
+    window = window_of(source, translation)
+    needed = read | fields_in(*node.groups.values())
     relation = translation.build(source.input, fields_before(steps, needed) | fields_in(source.time))
     delay_ms = timestamp_delay_ms(source, window, relation)
     if delay_ms is None and isinstance(window, Session):
@@ -143,7 +145,8 @@ def _windowed_input(
         raise SqlError(reason, source.time)
     groups = _direct_groups(node, source, steps, read)
     if groups is not None and delay_ms is not None and (isinstance(window, Session) or not delay_ms % slide_ms(window)):
-        starts, ends = {source.start: -delay_ms}, {source.end: -delay_ms}
+        starts = {source.start: -delay_ms}
+        ends = {source.end: -delay_ms}
         return relation, GroupWindow(
             window, groups, starts, ends, by_clock=source.time is None, deferred=steps, time=source.time
         )

@@ -69,7 +69,8 @@ def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, 
 
 def build_time_windows(node: TimeWindows, needed: set[str], translation: Translation) -> Relation:
     """Add the steps that give each row its window bounds. `hop` repeats a row for each of its windows."""
-    window, kept = window_of(node, translation), needed - {node.start, node.end}
+    window = window_of(node, translation)
+    kept = needed - {node.start, node.end}
     if isinstance(window, Session) or node.time is None:
         raise SqlError(
             "in a session or proctime() window, window_start and window_end exist only after aggregation: add GROUP "
@@ -82,14 +83,17 @@ def build_time_windows(node: TimeWindows, needed: set[str], translation: Transla
     relation = translation.build(node.input, kept | fields_in(node.time))
     is_aligned = timestamp_delay_ms(node, window, relation) == 0
     time = translation.scalars.to_milliseconds(translation.compiled(node.time), translation.type_of(node.time))
-    start, key = time - time % slide_ms(window), relation.key
+    start = time - time % slide_ms(window)
+    key = relation.key
     if isinstance(window, Hopping):
         time_ms, last_ms, start_ms = (translation.new_field(f"{part}_ms", BIGINT) for part in ("time", "last", "start"))
         relation = translation.selected(relation, kept, {time_ms: time, last_ms: start})
         starts = formula(f"range(x, y - {window.size_ms}, -{window.every_ms})", x=field(last_ms), y=field(time_ms))
         kept |= set(key or ())
         relation = translation.build(Unnest(as_node(relation), starts, start_ms), {*kept, start_ms})
-        relation, start, key = replace(relation, key=None), col(start_ms), None if key is None else (*key, node.start)
+        relation = replace(relation, key=None)
+        start = col(start_ms)
+        key = None if key is None else (*key, node.start)
     offsets = {node.start: 0, node.end: window.size_ms}
     offsets = {name: offset for name, offset in offsets.items() if name in needed or name in (key or ())}
     bounds = {

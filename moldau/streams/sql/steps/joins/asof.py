@@ -107,9 +107,11 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     on, right_on = join_keys(match.equalities, translation)
     by = translation.compiled(translation.scalars.sort_key(order.left, translation.types))
     right_by = translation.compiled(translation.scalars.sort_key(order.right, translation.types))
-    grace, history = right.grace if is_timed else None, ASOF_HISTORY + left.grace
+    grace = right.grace if is_timed else None
+    history = ASOF_HISTORY + left.grace
     options = JoinOptions(match.guarded(on), right_on, node.kind, name=translation.step_name("join"), grace=grace)
-    steps, register = (left.stream._step, right.stream._step), left.stream._register
+    steps = (left.stream._step, right.stream._step)
+    register = left.stream._register
     step = add_asof_join(steps, options, (by, right_by), register, order.operator, history, has_proven_times=True)
     stream = Stream(step, register)
     if is_timed:
@@ -138,7 +140,9 @@ def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
     Also return the right side, filtered by the conditions that read only that side.
     """
     equalities, others = split_conditions(node, translation)
-    order, guards, right = None, [], node.right
+    order = None
+    guards = []
+    right = node.right
     for condition in others:
         if fields_in(condition).issubset(node.left.fields):
             guards.append(condition)
@@ -213,7 +217,8 @@ def _look_up(
     node: Join, match: _Match, left: Relation, right: Relation, scan: _KeyedScan, translation: Translation
 ) -> Relation:
     """Build an ASOF JOIN as a lookup by primary key in the history of a keyed table."""
-    order, table = match.order, scan.table
+    order = match.order
+    table = scan.table
     if scan.filter is not None:
         raise SqlError(
             f"an ASOF JOIN cannot skip versions of a keyed table: filter after the join, {_AS_STREAM}", scan.filter
@@ -243,7 +248,8 @@ def _look_up(
 def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) -> Expr:
     """Return an expression for an ASOF JOIN's lookup time: the latest time that satisfies its inequality."""
     left = uncast(order.left)
-    time, is_epoch = translation.compiled(left), field_type(translation.type_of(left)) is FieldType.INT
+    time = translation.compiled(left)
+    is_epoch = field_type(translation.type_of(left)) is FieldType.INT
     if order.operator == ">":
         time -= 1 if is_epoch else timedelta(microseconds=1)
     # The hidden column `_timestamp` has only millisecond precision.

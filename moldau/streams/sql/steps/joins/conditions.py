@@ -44,7 +44,8 @@ class Comparison(NamedTuple):
 
 def split_conditions(node: Join, translation: Translation) -> tuple[list[Comparison], list[exp.Expr]]:
     """Return the equalities between the two sides, and the other conditions."""
-    equalities, others = [], []
+    equalities = []
+    others = []
     for condition in chain.from_iterable(map(conjuncts, node.conditions)):
         comparison = comparison_of(condition, node, translation)
         if comparison is not None and comparison.is_equality:

@@ -20,7 +20,8 @@ from moldau.streams.sql.translation import Translation
 def build_current_lookup(node: Join, needed: set[str], translation: Translation) -> Relation:
     """Add the steps that join each row of a stream with a table's current row, without storing the stream."""
     equalities, others = split_conditions(node, translation)
-    table, compared = node.right, [equality.right for equality in equalities]
+    table = node.right
+    compared = [equality.right for equality in equalities]
     guards, later = [], []  # conditions on the left side alone, and on the joined rows
     for condition in others:
         if fields_in(condition).issubset(node.left.fields):
@@ -47,7 +48,8 @@ def build_current_lookup(node: Join, needed: set[str], translation: Translation)
     on, right_on = join_keys(equalities, translation)
     if (guard := all_of(guards, translation)) is not None:
         on[0] = when(guard).then(on[0])
-    options, register = JoinOptions(on, right_on, node.kind, name=translation.step_name("join")), left.stream._register
+    options = JoinOptions(on, right_on, node.kind, name=translation.step_name("join"))
+    register = left.stream._register
     step = add_current_lookup(left.stream._step, right.stream._step, options, register)
     joined = replace(left, stream=Stream(step, register))
     return translation.filtered(joined, exp.and_(*later)) if later else joined

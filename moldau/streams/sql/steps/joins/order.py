@@ -122,7 +122,8 @@ def _implied_equalities(condition: exp.Expr) -> dict[object, exp.Expr]:
     """
     condition = bare(condition)
     if isinstance(condition, exp.And | exp.Or):
-        left, right = _implied_equalities(condition.this), _implied_equalities(condition.expression)
+        left = _implied_equalities(condition.this)
+        right = _implied_equalities(condition.expression)
         return left | right if isinstance(condition, exp.And) else {key: left[key] for key in left if key in right}
     if isinstance(condition, _EQUALITIES) and fields_in(condition.this) and fields_in(condition.expression):
         return {(type(condition), frozenset(map(identity, condition.iter_expressions()))): condition}

@@ -76,7 +76,8 @@ def is_same_clock(first: str, second: str, translation: Translation) -> bool:
 
 def _orderings(condition: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
     """Yield each pair of expressions (a, b) for which the condition implies a <= b."""
-    operator, pairs = OPERATORS.get(type(condition)), []
+    operator = OPERATORS.get(type(condition))
+    pairs = []
     if isinstance(condition, exp.Between) and not condition.args.get("symmetric"):
         pairs = [(condition.args["low"], condition.this), (condition.this, condition.args["high"])]
     if operator in ("<", "<=", "=", NULL_SAFE):
@@ -100,14 +101,16 @@ def _sum(value: exp.Expr, translation: Translation) -> _Sum | None:
         negated = _sum(value.this, translation)
         return None if negated is None else _Sum().plus(negated, -1)
     if isinstance(value, exp.Add | exp.Sub):
-        first, second = _sum(value.left, translation), _sum(value.right, translation)
+        first = _sum(value.left, translation)
+        second = _sum(value.right, translation)
         return None if first is None or second is None else first.plus(second, 1 if isinstance(value, exp.Add) else -1)
     return None if fields_in(value) or value.find(exp.Any, exp.All) else _constant(value, translation)
 
 
 def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
     """Convert a constant number or interval to a `_Sum` in milliseconds. Return None for other values."""
-    kind, scalars = translation.type_of(value), translation.scalars
+    kind = translation.type_of(value)
+    scalars = translation.scalars
     if kind.id in (*INTEGERS, "decimal"):
         number = scalars.constant(exp.cast(value, "TEXT"))
         return None if number is None else _Sum((), Fraction(number))
@@ -137,7 +140,8 @@ def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation
         if sorted(sign for _, sign in total.terms) != [-1, 1]:
             continue
         names = {sign: name for name, sign in total.terms}
-        first, second = _offsets(later, names[1]), _offsets(earlier, names[-1])
+        first = _offsets(later, names[1])
+        second = _offsets(earlier, names[-1])
         if first and second and is_same_clock(names[1], names[-1], translation):
             yield math.ceil(-total.constant_ms) + total.slack_ms + first[-1] - second[0]
 

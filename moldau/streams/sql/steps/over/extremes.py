@@ -15,7 +15,8 @@ def as_top_rows(node: Filter, translation: Translation) -> Node | None:
 
     Return None for any other filter.
     """
-    over, condition = node.input, node.condition
+    over = node.input
+    condition = node.condition
     if not isinstance(over, Over) or not isinstance(condition, exp.EQ) or over.order or len(over.calls) != 1:
         return None
     ((name, call),) = over.calls.items()

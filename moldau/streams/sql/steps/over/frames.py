@@ -48,7 +48,8 @@ def whole_number(value: exp.Expr, translation: Translation) -> int:
 
 def _distance(bound: exp.Expr, order: exp.Expr, translation: Translation) -> Offset | None:
     """Evaluate the offset of a RANGE frame, in a form that suits the type of the sort key `order`."""
-    scalars, kind = translation.scalars, translation.type_of(order).id
+    scalars = translation.scalars
+    kind = translation.type_of(order).id
     if kind == "float":
         raise SqlError("RANGE over a FLOAT is not supported: cast it to DOUBLE", order)
     if translation.type_of(bound).id == "varchar":

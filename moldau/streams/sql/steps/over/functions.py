@@ -77,7 +77,8 @@ def _rank(function: dsl.WindowFunction, name: str, _call: Call, columns: WindowC
 
 
 def _percent_rank(name: str, _call: Call, columns: WindowColumns) -> exp.Expr:
-    place, size = columns.add_function(name, dsl.rank()), columns.add_count(name, WHOLE)
+    place = columns.add_function(name, dsl.rank())
+    size = columns.add_count(name, WHOLE)
     return formula("CASE WHEN n > 1 THEN (x - 1) / (n - 1) ELSE 0 END", x=place, n=size)
 
 

@@ -37,7 +37,8 @@ def _with_functions(node: Over, columns: WindowColumns, needed: set[str], transl
     Rows wait for the watermark if they are partitioned by a window, or if `_follows_time` accepts their order.
     Otherwise the result is an updating table.
     """
-    partition, functions = _partition(node, columns), columns.functions.values()
+    partition = _partition(node, columns)
+    functions = columns.functions.values()
     order = [
         SortKey(columns.input(translation.scalars.sort_key(value, translation.types)), is_descending, has_nulls_first)
         for value, is_descending, has_nulls_first in node.order

@@ -92,7 +92,8 @@ def test_assignments_are_about_as_even_and_as_sticky_as_those_of_kafka() -> None
     answers = json.loads(run_source("Assigning.java", stdin=json.dumps([written(case) for case in cases])))
     moves = [0, 0]
     for (assignor, members, topics), answer in zip(cases, answers, strict=True):
-        ours, theirs = ASSIGNORS[assignor].assign(members, topics), read(answer)
+        ours = ASSIGNORS[assignor].assign(members, topics)
+        theirs = read(answer)
         if assignor == "range":
             assert ours == theirs
         elif len({each.topics for each in members.values()}) == 1:

@@ -90,7 +90,8 @@ def test_equal_subscriptions_move_as_few_partitions_as_possible(
     second = assign(subscribers, topics)
     size = sizes(second)
     assert max(size.values()) - min(size.values()) <= 1
-    had, has = places(first), places(second)
+    had = places(first)
+    has = places(second)
     stayed = sum(has.get(place) == name for place, name in had.items())
     # The best that shares of these sizes allow: the largest of them go to those who could keep most.
     keepable = sorted(

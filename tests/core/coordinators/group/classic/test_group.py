@@ -8,12 +8,10 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.coordinators.classic_groups import GROUP, RANGE, REBALANCE_MS, SESSION_MS, Groups
 
-EMPTY, PREPARING, COMPLETING, STABLE = (
-    ClassicGroupState.EMPTY,
-    ClassicGroupState.PREPARING_REBALANCE,
-    ClassicGroupState.COMPLETING_REBALANCE,
-    ClassicGroupState.STABLE,
-)
+EMPTY = ClassicGroupState.EMPTY
+PREPARING = ClassicGroupState.PREPARING_REBALANCE
+COMPLETING = ClassicGroupState.COMPLETING_REBALANCE
+STABLE = ClassicGroupState.STABLE
 
 
 # Member ids

@@ -111,7 +111,8 @@ def test_the_longest_rebalance_timeout_counts() -> None:
 
 
 def test_a_second_join_or_sync_replaces_the_waiting_one() -> None:
-    members, out = ClassicMembership(), CoordinatorResult()
+    members = ClassicMembership()
+    out = CoordinatorResult()
     member = add(members, "1")
     joins: list[Pending[JoinResult | ErrorCode]] = [Pending(), Pending()]
     syncs: list[Pending[SyncResult | ErrorCode]] = [Pending(), Pending()]

@@ -59,7 +59,8 @@ def test_live_members_keep_what_the_record_does_not_have() -> None:
 def test_the_record_overrides_live_members_that_differ() -> None:
     members = made()
     value = record()
-    value.protocol, value.leader = "uniform", "m1"
+    value.protocol = "uniform"
+    value.leader = "m1"
     value.members[1].subscription = b"u"
     assert metadata_record.restore(members, value) == []
     assert members.by_id["m1"].protocols == (("uniform", b"u"),)

@@ -8,11 +8,9 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.coordinators.classic_groups import RANGE, REBALANCE_MS, SESSION_MS, Asked, Groups
 
-COMPLETING, STABLE, PREPARING = (
-    ClassicGroupState.COMPLETING_REBALANCE,
-    ClassicGroupState.STABLE,
-    ClassicGroupState.PREPARING_REBALANCE,
-)
+COMPLETING = ClassicGroupState.COMPLETING_REBALANCE
+STABLE = ClassicGroupState.STABLE
+PREPARING = ClassicGroupState.PREPARING_REBALANCE
 CHANGED = (("range", b"wants more"),)
 
 

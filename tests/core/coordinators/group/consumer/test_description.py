@@ -7,11 +7,13 @@ from tests.support.coordinators.consumer_groups import Consumers, Member
 
 def test_members_show_what_they_have_still_to_give_up() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one", instance_id="i", rack_id="r"), Member(consumers, "two")
+    one = Member(consumers, "one", instance_id="i", rack_id="r")
+    two = Member(consumers, "two")
     one.beat()
     two.beat()
     one.beat()
-    group, topic_id = consumers.described(), consumers.topic_id()
+    group = consumers.described()
+    topic_id = consumers.topic_id()
     assert (group.group_id, group.state.value, group.epoch, group.target_epoch) == ("g", "Reconciling", 3, 3)
     shown = group.members[0]
     subscription = shown.subscription

@@ -16,7 +16,8 @@ def test_epochs_that_are_not_the_members_fence_it() -> None:
     consumers = Consumers()
     member = Member(consumers, "one")
     member.beat()
-    newer, older = consumers.ask("one", 3).answer, consumers.ask("one", 1).answer
+    newer = consumers.ask("one", 3).answer
+    older = consumers.ask("one", 1).answer
     assert newer.error is older.error is ErrorCode.FENCED_MEMBER_EPOCH
     assert newer.message == (
         "The consumer group member has a greater member epoch (3) than the one known by the group coordinator (2). "
@@ -27,11 +28,13 @@ def test_epochs_that_are_not_the_members_fence_it() -> None:
 
 def test_a_member_that_missed_a_response_gets_it_again_with_its_previous_epoch() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one"), Member(consumers, "two")
+    one = Member(consumers, "one")
+    two = Member(consumers, "two")
     one.beat()
     two.beat()
     one.beat()
-    epoch, owned = one.epoch, one.owned
+    epoch = one.epoch
+    owned = one.owned
     lost = one.beat()  # the answer with the new epoch, which never arrives
     assert lost.epoch > epoch
     assert consumers.ask("one", epoch, owned=None).answer.error is ErrorCode.FENCED_MEMBER_EPOCH
@@ -45,13 +48,15 @@ def test_a_member_may_join_again_at_any_time() -> None:
     consumers = Consumers()
     member = Member(consumers, "one")
     first = member.beat()
-    member.epoch, member.owned = 0, {}
+    member.epoch = 0
+    member.owned = {}
     assert member.beat() == first
 
 
 def test_a_static_member_keeps_its_partitions_while_it_is_away() -> None:
     consumers = Consumers()
-    stays, goes = Member(consumers, "stays"), Member(consumers, "goes", instance_id="i")
+    stays = Member(consumers, "stays")
+    goes = Member(consumers, "goes", instance_id="i")
     consumers.settle(stays, goes)
     had = goes.partitions
     assert goes.leave(-2).epoch == -2
@@ -76,7 +81,8 @@ def test_an_instance_that_has_not_left_is_not_replaced() -> None:
 def test_an_unknown_member_or_instance_id_is_rejected() -> None:
     consumers = Consumers()
     Member(consumers, "one").beat()
-    dynamic, static = consumers.ask("two", 2).answer, consumers.ask("two", 2, instance_id="i").answer
+    dynamic = consumers.ask("two", 2).answer
+    static = consumers.ask("two", 2, instance_id="i").answer
     assert (dynamic.error, dynamic.message) == (ErrorCode.UNKNOWN_MEMBER_ID, "Member two is not a member of group g.")
     assert (static.error, static.message) == (ErrorCode.UNKNOWN_MEMBER_ID, "Instance id i is unknown.")
 

@@ -22,7 +22,8 @@ def shared(*members: Member) -> list[int]:
 
 def test_the_first_member_owns_all_partitions_and_gives_half_to_the_second() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one"), Member(consumers, "two")
+    one = Member(consumers, "one")
+    two = Member(consumers, "two")
     answer = one.beat()
     assert (answer.error, answer.member_id, answer.epoch, answer.interval_ms) == (ErrorCode.NONE, "one", 2, 5000)
     assert shared(one) == [4]
@@ -62,7 +63,8 @@ def test_partitions_of_a_leaving_or_silent_member_are_reassigned() -> None:
 
 def test_a_member_that_does_not_revoke_in_time_is_removed() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one", rebalance_timeout_ms=30_000), Member(consumers, "two")
+    one = Member(consumers, "one", rebalance_timeout_ms=30_000)
+    two = Member(consumers, "two")
     one.beat()
     two.beat()
     kept = one.owned
@@ -77,9 +79,11 @@ def test_a_member_that_does_not_revoke_in_time_is_removed() -> None:
 
 def test_a_restart_changes_nothing() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one"), Member(consumers, "two")
+    one = Member(consumers, "one")
+    two = Member(consumers, "two")
     consumers.settle(one, two)
-    before, written = consumers.described(), consumers.log.end_offset
+    before = consumers.described()
+    written = consumers.log.end_offset
     consumers.restart()
     assert consumers.described() == before
     one.beat()
@@ -91,7 +95,8 @@ def test_a_restart_changes_nothing() -> None:
 
 def test_many_who_come_at_once_cost_one_assignment() -> None:
     consumers = Consumers(consumer_assignment_interval_ms=1000)
-    one, two = Member(consumers, "one"), Member(consumers, "two")
+    one = Member(consumers, "one")
+    two = Member(consumers, "two")
     one.beat()
     answer = two.beat()
     assert (answer.epoch, answer.assignment, consumers.described().state.value) == (2, {}, "Assigning")

@@ -10,7 +10,8 @@ from moldau.core.coordinators.group.consumer.member import (
     overlaps,
 )
 
-T, U = b"t" * 16, b"u" * 16
+T = b"t" * 16
+U = b"u" * 16
 
 
 def test_held_partitions_are_compared_by_containment_and_overlap() -> None:

@@ -37,7 +37,8 @@ def test_a_group_migrates_to_the_consumer_protocol_and_back_with_its_offsets() -
 
 def test_a_member_that_waits_in_a_classic_join_rejoins_after_the_upgrade() -> None:
     consumers = Consumers()
-    one, two = ClassicConsumer(consumers), ClassicConsumer(consumers)
+    one = ClassicConsumer(consumers)
+    two = ClassicConsumer(consumers)
     one.live()
     two.member_id, waiting = consumers.enter(protocols=(("range", two.subscription()),))
     assert waiting.waits

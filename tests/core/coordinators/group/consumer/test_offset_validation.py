@@ -11,11 +11,13 @@ STALE = ErrorCode.STALE_MEMBER_EPOCH
 
 def test_an_older_epoch_may_commit_partitions_that_were_owned_then() -> None:
     consumers = Consumers()
-    one, two = Member(consumers, "one"), Member(consumers, "two")
+    one = Member(consumers, "one")
+    two = Member(consumers, "two")
     one.beat()
     consumers.settle(one, two)
     assert one.epoch == 3
-    mine, theirs = one.partitions[0][1], two.partitions[0][1]
+    mine = one.partitions[0][1]
+    theirs = two.partitions[0][1]
     how = {"topic_id": consumers.topic_id(), "member": "one"}
     assert consumers.commit(1, partition=mine, generation=2, **how).answer == [ErrorCode.NONE]
     assert consumers.commit(1, partition=mine, generation=1, **how).error is STALE

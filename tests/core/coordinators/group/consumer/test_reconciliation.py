@@ -5,7 +5,8 @@ from __future__ import annotations
 from moldau.core.coordinators.group.consumer.member import CurrentAssignment, MemberState
 from moldau.core.coordinators.group.consumer.reconciliation import MemberTarget, is_reconciled, reconcile
 
-T, U = b"t" * 16, b"u" * 16
+T = b"t" * 16
+U = b"u" * 16
 BOTH = frozenset({T, U})
 
 

@@ -56,7 +56,8 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     original = CoordinatorRuntime._apply_result
 
     def carry_out(self: Any, slot: Any, decision: Any, now: Any) -> None:
-        replies, decision.replies = decision.replies, []
+        replies = decision.replies
+        decision.replies = []
         original(self, slot, decision, now)
         for waiter, answer in replies:
             waiter.complete(answer)

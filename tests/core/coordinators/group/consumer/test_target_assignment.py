@@ -26,7 +26,8 @@ def test_the_hash_changes_with_the_topics_that_are_read() -> None:
 
 
 def test_most_members_choose_the_assignor() -> None:
-    group, assignors = ConsumerGroup("g"), [RangeAssignor(), Other()]
+    group = ConsumerGroup("g")
+    assignors = [RangeAssignor(), Other()]
     assert preferred_assignor(group, assignors).name == "range"
     group.subscriptions = {str(n): MemberSubscription(assignor=name) for n, name in enumerate((None, "other", None))}
     assert preferred_assignor(group, assignors).name == "other"

@@ -15,7 +15,9 @@ from moldau.core.server.handlers.common.config_changes import alter
 from tests.support.metadata.direct_channel import DirectChannel
 from tests.support.metadata.handler_context import answer, context, started
 
-TOPIC, BROKER, LOGGER = 2, 4, 8
+TOPIC = 2
+BROKER = 4
+LOGGER = 8
 
 
 def test_answers_come_in_the_order_asked_when_all_is_committed(caplog: pytest.LogCaptureFixture) -> None:
@@ -86,7 +88,8 @@ def test_a_failed_metadata_write_gives_a_storage_error() -> None:
 
 
 def test_a_broker_judges_its_own_settings_and_the_controller_keeps_them() -> None:
-    active, other = started(), started()
+    active = started()
+    other = started()
     answer(active, active.controller.create_topics([NewTopic("t")]))
     other.controller.writer.follow(5, 1)
     client = context(other)
