@@ -95,7 +95,8 @@ class TableSource(ArrowScanSource):
         """Convert a DuckDB condition to a record filter, or return None if DuckDB must evaluate it."""
         match node:
             case nodes.Binary("AND" | "OR") if depth < _DEPTH_MAX:
-                left, right = self._filter(node.left, depth + 1), self._filter(node.right, depth + 1)
+                left = self._filter(node.left, depth + 1)
+                right = self._filter(node.right, depth + 1)
                 return Junction(node.op == "AND", [left, right]) if left and right else None
             case nodes.Binary("=" | "!=" | "<" | "<=" | ">" | ">=", nodes.Col([name])):
                 return self._comparison(name, node.op, [node.right])
@@ -117,7 +118,8 @@ class TableSource(ArrowScanSource):
 @contextmanager
 def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable) -> Iterator[None]:
     """Make a table visible to DuckDB within the block. If a scan fails, raise its original exception."""
-    source, scan_name = TableSource(table), f"scan of {name}"
+    source = TableSource(table)
+    scan_name = f"scan of {name}"
     engine.register(scan_name, source)
     try:
         engine.execute(f"CREATE TEMP VIEW {quoted(name)} AS {quoted(scan_name).join(table.select.rsplit('{}', 1))}")

@@ -311,7 +311,8 @@ class Database:
 
         The interrupt is repeated, because DuckDB forgets one that arrives between two statements.
         """
-        started_s, timeout_s = time.monotonic(), self.limits.timeout_s
+        started_s = time.monotonic()
+        timeout_s = self.limits.timeout_s
         while not ended.wait(_WATCH_S):
             if timeout_s is not None and time.monotonic() - started_s > timeout_s:
                 run.stop_reason = (

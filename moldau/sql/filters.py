@@ -15,7 +15,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-TIMESTAMP, PARTITION, OFFSET = "_timestamp", "_partition", "_offset"
+TIMESTAMP = "_timestamp"
+PARTITION = "_partition"
+OFFSET = "_offset"
 NULL = -(2**63)  # stands for NULL in an array of integers
 
 Mask = npt.NDArray[np.bool_]

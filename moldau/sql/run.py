@@ -81,7 +81,8 @@ class QueryRun(ScanReport):
 
     def topic(self, name: str) -> TopicLog:
         """Return the reader of a topic's records. All scans of the query end at the same offsets."""
-        listed, self._listed = self._listed, ()
+        listed = self._listed
+        self._listed = ()
         if name in self._logs:
             return self._logs[name]
         text = self.text.lower()

@@ -50,7 +50,8 @@ class TopicTables:
 
     def open(self, reading: Reading, run: QueryRun, topic: str) -> ScannedTable:
         """Return a topic's table. Warn if the topic belongs to a view that is not kept up to date."""
-        mask, view = self._mask_of(topic), read_declarations(run.topic(topic).connection, [topic]).get(topic)
+        mask = self._mask_of(topic)
+        view = read_declarations(run.topic(topic).connection, [topic]).get(topic)
         if view is None:
             return (
                 latest_table(run, topic, mask) if reading is Reading.LATEST else topic_table(run, topic, mask, reading)

@@ -127,7 +127,8 @@ class FeedWatch:
         inputs = {topic for topic, _ in group.owners} - internal_by_name(state.topics)
         state = replace(state, topics=tuple(topic for topic in state.topics if topic.name in inputs))
         offsets = {key: offset for key, offset in group.committed.items() if key in state.leaders}
-        extents, now_ms = ExtentReader().read(brokers, state, offsets.items()), int(self._clock() * 1000)
+        extents = ExtentReader().read(brokers, state, offsets.items())
+        now_ms = int(self._clock() * 1000)
         # Use the first unread data record. The committed offset may point to a much older transaction marker.
         firsts = {key: scan.first or scan.start for (key, _), scan in extents.scans.items()}
         times = record_times(partial(list_offsets, brokers, state.leaders), firsts, now_ms)

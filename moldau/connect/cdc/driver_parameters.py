@@ -35,7 +35,9 @@ class DriverParameters:
     """
 
     def __init__(self, settings: dict[str, str], declared: Collection[str], problems: dict[str, str]) -> None:
-        self._settings, self._declared, self._problems = settings, declared, problems
+        self._settings = settings
+        self._declared = declared
+        self._problems = problems
         self._names = [name for name in settings if name.startswith(_PREFIXES) and name not in declared]
 
     def for_postgresql(self) -> dict[str, str]:
@@ -92,7 +94,8 @@ class DriverParameters:
         except ValueError:
             parameters = {}  # the invalid value is reported when its setting is parsed
         for name in self._names:
-            parameter, value = name.partition(".")[2], self._settings.pop(name).strip()
+            parameter = name.partition(".")[2]
+            value = self._settings.pop(name).strip()
             try:
                 if parameter in instead:
                     raise ValueError(f"use {instead[parameter]}")

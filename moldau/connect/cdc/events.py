@@ -139,7 +139,8 @@ class TableEvents:
 
         Raise ConfigError if a mask names a column that is not text.
         """
-        connector, name = self._connector, f"{self.table}.{column.name}"
+        connector = self._connector
+        name = f"{self.table}.{column.name}"
         for rule in connector.masks:
             if rule.columns.match(name) and (masking := rule.apply(field.schema, column.length)):
                 field = field._replace(schema=masking[0], mask=masking[1])

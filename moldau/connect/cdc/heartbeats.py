@@ -26,5 +26,6 @@ class Heartbeats:
         if not self._interval_s or time.monotonic() < self._due_s:
             return None
         self._due_s = time.monotonic() + self._interval_s
-        value, key = {"ts_ms": time.time_ns() // 1_000_000}, {"serverName": self._connector.prefix}
+        value = {"ts_ms": time.time_ns() // 1_000_000}
+        key = {"serverName": self._connector.prefix}
         return SourceRecord(self._topic, value, key, None, self._connector.headers, _VALUE, _KEY)

@@ -215,7 +215,10 @@ class IncrementalSnapshot:
             logger.warning(
                 "%s: the rows of %s may have changed without events: %s. The table is not read again, because %s; to "
                 "read it, send an execute-snapshot signal",
-                *(connector.name, table, reason, obstacle),
+                connector.name,
+                table,
+                reason,
+                obstacle,
             )
             return
         connector.counts["rereads"] += 1
@@ -231,7 +234,8 @@ class IncrementalSnapshot:
             logger.warning(
                 "%s reads %s with your own SELECT, so each unselected column becomes NULL in sinks. If the table has "
                 "such columns, add them to the SELECT, and send a signal for a blocking snapshot",
-                *(connector.name, table),
+                connector.name,
+                table,
             )
             self._queue_blocking(scan)
 
@@ -252,7 +256,8 @@ class IncrementalSnapshot:
 
         The caller must record these tables in the next source offset. Otherwise a restart would forget them.
         """
-        tables, self._state.blocking = self._state.blocking, []
+        tables = self._state.blocking
+        self._state.blocking = []
         return tables
 
     def _drop(self, is_dropped: Callable[[TableScan], bool]) -> None:
@@ -339,7 +344,8 @@ class IncrementalSnapshot:
             self.watched = None if self._chunk is None else scan.table
         if self._chunk is None or place < self._chunk.log_end:
             return None
-        rows, after = list(self._chunk.rows.values()), self._chunk.after
+        rows = list(self._chunk.rows.values())
+        after = self._chunk.after
         if scan.is_carrier and rows:
             self._history.sends_row(scan.table)
         if after is None or scan.is_carrier:
@@ -405,7 +411,8 @@ class IncrementalSnapshot:
         Returns:
             Records to append to the batch. They are not encoded.
         """
-        carriers, self._carriers = [*self._carriers, *self._history.complete(records)], []
+        carriers = [*self._carriers, *self._history.complete(records)]
+        self._carriers = []
         if self._connector.snapshot_mode != "initial_only":
             for table, reason in self._placement.moved(records):
                 self.reread(table, reason)

@@ -81,7 +81,9 @@ class KeyPlacement:
                 moved.append((placement.table, f"its topic now has more partitions, {_EFFECT}"))
             elif placement.has_new_form and count > 1:
                 moved.append((placement.table, f"the name, type or default of a key column changed, {_EFFECT}"))
-            placement.partitions, placement.has_new_form, self._position = count, False, None
+            placement.partitions = count
+            placement.has_new_form = False
+            self._position = None
             self._unchecked.remove(topic)
         return moved
 
@@ -90,16 +92,19 @@ class KeyPlacement:
 
         If the schema has changed and no new snapshot has begun, mark the table as needing a snapshot.
         """
-        topic, table = record.topic, self._connector.history.table_of(record.topic)
+        topic = record.topic
+        table = self._connector.history.table_of(record.topic)
         # If a snapshot of the table is pending, its records will provide the key schema later.
         if table is None or AWAITS_SNAPSHOT in record.headers:
             return
         mark = find_mark(record.headers)
-        form, snapshot = zlib.crc32(msgspec.json.encode(schema.fields, enc_hook=str)), mark.id if mark else 0
+        form = zlib.crc32(msgspec.json.encode(schema.fields, enc_hook=str))
+        snapshot = mark.id if mark else 0
         placement = self._placements.get(topic) or _Placement(table, form, -1)
         transition = topic, placement.key_form, form
         if snapshot > placement.snapshot:
-            placement.snapshot, placement.has_new_form = snapshot, False
+            placement.snapshot = snapshot
+            placement.has_new_form = False
         elif form == placement.key_form:
             return
         elif transition not in self._transitions:
@@ -118,4 +123,5 @@ class KeyPlacement:
             del self._placements[topic]
             self._latest.pop(topic, None)
             self._unchecked.discard(topic)
-        self._prune_above, self._position = 2 * len(captured), None
+        self._prune_above = 2 * len(captured)
+        self._position = None

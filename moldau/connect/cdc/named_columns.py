@@ -53,7 +53,10 @@ def require_current_names(
             logger.warning(
                 "%s: the column %s.%s of column.include.list was renamed to %s, so sinks no longer get its values. "
                 "Add the new name to that setting",
-                *(connector.name, table, old, new),
+                connector.name,
+                table,
+                old,
+                new,
             )
 
 

@@ -13,9 +13,14 @@ from msgspec import structs
 from moldau.connect.converters.logical_types import PRECISION, scale_of, unscaled
 from moldau.connect.records import Schema, SchemaType
 
-STRING, BYTES, BOOLEAN = Schema("string"), Schema("bytes"), Schema("boolean")
-INT16, INT32, INT64 = Schema("int16"), Schema("int32"), Schema("int64")
-FLOAT, DOUBLE = Schema("float"), Schema("double")
+STRING = Schema("string")
+BYTES = Schema("bytes")
+BOOLEAN = Schema("boolean")
+INT16 = Schema("int16")
+INT32 = Schema("int32")
+INT64 = Schema("int64")
+FLOAT = Schema("float")
+DOUBLE = Schema("double")
 
 
 def optional(schema: Schema) -> Schema:
@@ -51,7 +56,8 @@ JSON = semantic("string", "data.Json")
 XML = semantic("string", "data.Xml")
 UUID = semantic("string", "data.Uuid")
 VARIABLE_DECIMAL = semantic_struct("data.VariableScaleDecimal", "Variable scaled decimal", scale=INT32, value=BYTES)
-_SRID, _EXTENSIONS = optional(INT32), Schema("map", optional=True, keys=STRING, items=STRING)
+_SRID = optional(INT32)
+_EXTENSIONS = Schema("map", optional=True, keys=STRING, items=STRING)
 GEOMETRY = structs.replace(
     semantic_struct("data.geometry.Geometry", "Geometry", wkb=BYTES, srid=_SRID, extensions=_EXTENSIONS), version=2
 )

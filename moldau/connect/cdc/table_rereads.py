@@ -121,7 +121,8 @@ class TableHistory:
     def load(self, position: Position | None, captured: Callable[[], Iterable[TableId]]) -> None:
         """Continue from a stored position. `captured` returns the tables that are captured at the time of its call."""
         self.captured = captured
-        self._is_taken_over, self._position = _IS_TAKEN_OVER in (position or {}), None
+        self._is_taken_over = _IS_TAKEN_OVER in (position or {})
+        self._position = None
         for entry in unpack(position[_HISTORY], list[_Entry]) if position and _HISTORY in position else ():
             self._entries[entry.table] = entry
             self._latest_id = max(self._latest_id, entry.mark.id if entry.mark else 0)
@@ -140,7 +141,8 @@ class TableHistory:
 
         Also warn that schema changes from before this start may go unnoticed.
         """
-        self._is_taken_over, self._position = True, None
+        self._is_taken_over = True
+        self._position = None
         logger.warning(
             "%s continues from an offset of Debezium or of an earlier release, so it may not notice an earlier "
             "migration or restore. Run `moldau connect verify` to compare the sinks' tables with the source",
@@ -200,7 +202,8 @@ class TableHistory:
 
     def lose_past(self, table: TableId) -> None:
         """Record that the sinks' copies of a table may have unknown columns, left by an earlier run."""
-        self._entry(table).has_lost_past, self._position = True, None
+        self._entry(table).has_lost_past = True
+        self._position = None
 
     def added_column(self, table: TableId, column: str) -> str | None:
         """Return why a table must be read again after an empty column was added, or None if it need not be.
@@ -214,7 +217,9 @@ class TableHistory:
             logger.warning(
                 "%s: %s has the new column %s. If a column of that name was dropped under Debezium or an earlier "
                 "release, sinks still hold the old values; send a snapshot signal to remove them",
-                *(self._connector.name, table, column),
+                self._connector.name,
+                table,
+                column,
             )
         return None
 
@@ -251,7 +256,8 @@ class TableHistory:
         If no change event follows, one row is sent again, so that sinks learn the new columns. No row is sent if the
         settings forbid reading the table again, or if the table has a custom SELECT.
         """
-        connector, entry = self._connector, self._entry(table)
+        connector = self._connector
+        entry = self._entry(table)
         entry.lacks_row = connector.reread_obstacle(table) is None and connector.snapshot_select(table) is None
         self._changed(entry)
         self.on_altered(table)
@@ -340,7 +346,8 @@ class TableHistory:
             is_filtered: Whether a condition or the user's own statement selects the rows.
             in_chunks: Whether it is an incremental snapshot.
         """
-        connector, table = self._connector, events.table
+        connector = self._connector
+        table = events.table
         if is_new:
             self.repeats(table, is_repeated=False)
         if connector.previewing or (is_new and not connector.destinations.has_records(events.topic)):
@@ -413,7 +420,8 @@ class TableHistory:
         Return the records to append for snapshots of empty tables.
         """
         for table in self.lacking_carriers:
-            holder, topic = self.headers(table), self._connector.topic(*table)
+            holder = self.headers(table)
+            topic = self._connector.topic(*table)
             # Check whether a record of this batch already has the table's current headers. Compare by identity, because
             # a record from before the table was altered may have equal headers.
             of_table = (record.headers for record in records if record.topic == topic)
@@ -440,7 +448,8 @@ class TableHistory:
         for entry, carrier in self._ended:
             if entry.mark is None or entry.mark.state is not SnapshotState.READING:
                 continue
-            reading, mark = entry.mark.header, structs.replace(entry.mark, state=SnapshotState.READ, rows=entry.rows)
+            reading = entry.mark.header
+            mark = structs.replace(entry.mark, state=SnapshotState.READ, rows=entry.rows)
             if (at := last.get(entry.table)) is not None:
                 ending = structs.replace(mark, state=SnapshotState.LAST).header
                 headers = tuple(ending if header == reading else header for header in records[at].headers)
@@ -448,7 +457,8 @@ class TableHistory:
             elif not entry.rows:
                 carriers += carrier
             entry.lacks_carrier = at is None and entry.rows > 0 and self._sends_carriers
-            entry.mark, entry.rows = mark, 0
+            entry.mark = mark
+            entry.rows = 0
             entry.is_awaited = False
             self._changed(entry)
         self._ended.clear()
@@ -477,7 +487,9 @@ class TableHistory:
         entry.mark = SnapshotMark(
             self._latest_id, topic, state, routed=is_routed, deletes=deletes, moved=entry.is_repartitioned
         )
-        entry.rows, entry.in_chunks, entry.lacks_carrier = 0, in_chunks, False
+        entry.rows = 0
+        entry.in_chunks = in_chunks
+        entry.lacks_carrier = False
         self._ended = [ended for ended in self._ended if ended[0] is not entry]
         self._changed(entry)
         return entry.mark
@@ -486,7 +498,8 @@ class TableHistory:
         """Rebuild the headers of a table's records after its entry has changed."""
         self._position = None
         self._counted = {header: other for header, other in self._counted.items() if other is not entry}
-        holder, headers = self.headers(entry.table), self._connector.headers
+        holder = self.headers(entry.table)
+        headers = self._connector.headers
         if entry.renames:
             headers = (*headers, (RENAMES_HEADER, msgspec.json.encode(entry.renames)))
         holder.rows = holder.deletes = (*headers,)
@@ -559,6 +572,8 @@ class TableHistory:
         self._warnings.warn(
             "%s: sinks keep the rows that were removed from %s: %s. To correct a sink's table, delete the rows that "
             "`moldau connect verify` lists",
-            *(self._connector.name, table, why),
+            self._connector.name,
+            table,
+            why,
             key=(table, why),
         )

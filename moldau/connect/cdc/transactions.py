@@ -37,7 +37,8 @@ class TransactionMetadata:
 
     def begin(self, transaction_id: str, time_ms: int) -> SourceRecord:
         """Start counting the events of a database transaction, and return its BEGIN record."""
-        self.id, self._total = transaction_id, 0
+        self.id = transaction_id
+        self._total = 0
         self._counts.clear()
         return self._record("BEGIN", None, None, time_ms)
 

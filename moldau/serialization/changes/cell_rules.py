@@ -60,7 +60,8 @@ class Output(NamedTuple):
 
 def cell_rule(column: ColumnType, field: mi.Type) -> CellRule:
     """Return the rule for a column that is read into a field of the given type."""
-    (others, is_nullable), cls = shapes.alternatives(field), type(shapes.single_type(field))
+    others, is_nullable = shapes.alternatives(field)
+    cls = type(shapes.single_type(field))
     null = NULL if is_nullable or cls is mi.AnyType else 0
     if (unit := _UNITS_US.get(column.name)) and cls in (mi.AnyType, mi.DateType if unit == DAY_US else mi.DateTimeType):
         return CellRule(null | TIME, list(others) == [cls()], _FIRST_US // unit, _LAST_US // unit, unit)

@@ -46,7 +46,8 @@ class RowHeaders:
     def __init__(self, headers: Sequence[tuple[str, bytes | None]]) -> None:
         named = dict(headers)
         types = load_json(named.get(TYPES_HEADER) or b"{}")
-        self.key_type, self.value_type = from_types_header(types.get("key")), from_types_header(types.get("value"))
+        self.key_type = from_types_header(types.get("key"))
+        self.value_type = from_types_header(types.get("value"))
         self.texts = {name: text for name, (_, text) in load_json(named.get(TEXTS_HEADER) or b"{}").items()}
         exact = load_json(named.get(VALUES_HEADER) or b"[]")
         self.values = {path[-1]: value for path, value in exact if path[:-1] in (["value"], ["value", "after"])}
@@ -124,8 +125,11 @@ class ChangeEventReader:
 
     def _of_envelope(self, envelope: dict[str, Any], types: ColumnType, headers: RowHeaders, time: int) -> ChangeEvent:
         """Convert a Debezium envelope to a ChangeEvent."""
-        operation, source, after = envelope["op"], envelope["source"], envelope.get("after")
-        table, order = table_name(source), _order(envelope)
+        operation = envelope["op"]
+        source = envelope["source"]
+        after = envelope.get("after")
+        table = table_name(source)
+        order = _order(envelope)
         changed_ms = _valid_time(source.get("ts_ms"))
         if operation in ("d", "t"):
             return ChangeEvent(None, (), operation == "t", table, order, time_ms=changed_ms)
@@ -138,13 +142,15 @@ class ChangeEventReader:
     ) -> tuple[bytes, list[str]]:
         """Convert a change event's row. Return its JSON, and the names of the fields omitted as unchanged."""
         columns.update(headers.values)
-        row, unchanged = {}, []
+        row = {}
+        unchanged = []
         renamed = self.count_renames(time)
         for field, column, convert in self.conversions(tuple(columns), types, headers, renamed, self.on_layout):
             value = columns[column]
             try:
                 if column in headers.texts:
-                    text, wanted = headers.texts[column], self.fields.get(field, _ANY)
+                    text = headers.texts[column]
+                    wanted = self.fields.get(field, _ANY)
                     is_null = self.zero_date_is_null and is_missing_date(text, wanted)
                     value = None if is_null else text_value(text, wanted)
                 elif value in _PLACEHOLDERS.get(type(value), ()):
@@ -202,7 +208,8 @@ def _order(envelope: dict[str, Any]) -> tuple[int, int] | None:
     positions start over after a database restore.
     """
     source = envelope["source"]
-    time_ms, within = envelope.get("ts_ms"), source.get("lsn") or envelope.get("ts_ns") or source.get("pos")
+    time_ms = envelope.get("ts_ms")
+    within = source.get("lsn") or envelope.get("ts_ns") or source.get("pos")
     if type(time_ms) is not int or not 0 < time_ms < 1 << 63:
         return None
     return time_ms, within if type(within) is int and 0 < within < 1 << 64 else 0

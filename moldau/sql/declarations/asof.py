@@ -36,7 +36,8 @@ class VersionJoin:
         self._alias = alias
         self._using = [name.name.lower() for name in join.args.get("using") or ()]
         shared = list(map(self._origin, self._using))
-        self._equal, self._ordered = set(shared[:-1]), set(shared[-1:])
+        self._equal = set(shared[:-1])
+        self._ordered = set(shared[-1:])
         self._other = {column.name for condition in right.conditions for column in condition.find_all(exp.Column)}
         self._references: list[exp.Column] = []
         for condition in conjuncts(join.args["on"]) if join.args.get("on") else ():
@@ -50,7 +51,8 @@ class VersionJoin:
     def rewrite(self, versions: str, hidden: Sequence[str]) -> tuple[str, list[str]]:
         """Rewrite the join in place. Return the SQL for its right side, and the helper columns that it adds."""
         self._check()
-        join, table = self._join, self._table
+        join = self._join
+        table = self._table
         columns = {
             name: value if name.lower() in self._using else f"CASE WHEN {quoted(IS_ROW)} THEN {value} END"
             for name in (*self._right.columns, *hidden)
@@ -95,7 +97,8 @@ class VersionJoin:
 
     def _check(self) -> None:
         """Raise SqlError unless this is an inner or left ASOF join on the table's key and time."""
-        join, key = self._join, self._table.primary_key
+        join = self._join
+        key = self._table.primary_key
         time = self._table.time_column or TIMESTAMP
         if join.side not in ("", "LEFT") or join.kind in ("SEMI", "ANTI"):
             raise SqlError(f"with a keyed table, write ASOF [LEFT] JOIN, {_AS_STREAM}", join)

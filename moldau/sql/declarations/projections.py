@@ -50,7 +50,9 @@ class Projection(NamedTuple):
 
     def selected(self, select: exp.Select) -> Projection:
         """Apply a SELECT to this projection, and return the result. Raise SqlError if the SELECT is too complex."""
-        table, scope, columns = select.args["from_"].this.alias_or_name.lower(), self.values, dict[str, exp.Expr]()
+        table = select.args["from_"].this.alias_or_name.lower()
+        scope = self.values
+        columns = dict[str, exp.Expr]()
         for item in select.expressions:
             for name, value in self._expanded(item):
                 if not name or name.lower() in map(str.lower, columns):

@@ -55,7 +55,8 @@ class RowReader:
 
         In a keyed table, a record with a null value deletes a row.
         """
-        source, is_keyed = self._source, bool(self._table.primary_key)
+        source = self._source
+        is_keyed = bool(self._table.primary_key)
         if self._required_time and self._required_time not in names:
             names = [*names, self._required_time]
         needed = self._table.computed.with_inputs(set(names))
@@ -101,8 +102,10 @@ class RowReader:
 
     def _converted(self, filter: RecordFilter | None) -> Chunks:
         """Read the topic, fetch the needed schemas, and yield the converted records with their partition."""
-        topic, run = self._source.topic, self._run
-        converter_of, rows_of = cache(self._converter), cache(partial(TableRows, topic))
+        topic = self._source.topic
+        run = self._run
+        converter_of = cache(self._converter)
+        rows_of = cache(partial(TableRows, topic))
         for partition, records in run.topic(topic).read(filter):
             converter = converter_of(partition)
             if ids := self._formats.schema_ids(topic, records):
@@ -116,7 +119,9 @@ class RowReader:
 
     def _converter(self, partition: int) -> RecordConverter:
         """Create the converter that turns one partition's records into rows or change messages."""
-        source, rows, formats = self._source, self._table.rows, self._formats
+        source = self._source
+        rows = self._table.rows
+        formats = self._formats
         if source.changes and rows.key_columns:
             return TableChanges(source, rows.value, formats, partition)
         if source.changes:
@@ -164,14 +169,16 @@ class RowReader:
         kind = self._table.rows.value
         rows = self._decoder.decode_batch(records)
         if rows is None:
-            deleted, by_index = kind.type(*[None] * len(kind.fields)), {}
+            deleted = kind.type(*[None] * len(kind.fields))
+            by_index = {}
             for index, value in enumerate(records.values):
                 try:
                     if value is not None or self._table.primary_key:
                         by_index[index] = deleted if value is None else self._decoder.decode([value])[0]
                 except (Broken, ValueError) as error:
                     self._reject(partition, records, index, error)
-            records, rows = records.only(list(by_index)), list(by_index.values())
+            records = records.only(list(by_index))
+            rows = list(by_index.values())
         return records, {name: field_column(name, rows, kind) for name in fields}
 
     def _reject(self, partition: int, records: RecordColumns, index: int, error: object) -> None:
@@ -179,7 +186,8 @@ class RowReader:
 
         A query over stored records never writes dead letters.
         """
-        topic, offset = self._source.topic, int(records.offsets[index])
+        topic = self._source.topic
+        offset = int(records.offsets[index])
         reason = f"at offset {offset} of partition {partition}, {error}"
         if not self._source.tolerant:
             raise QueryError(f"{topic}: {reason}; to skip such records, declare the table WITH (errors = 'skip')")

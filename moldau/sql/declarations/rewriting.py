@@ -138,7 +138,8 @@ class Rewriter:
         """
         if table.parent_select is None:
             return False
-        name, (text, added) = table.alias or _name(table), self._source(table, table)
+        name = table.alias or _name(table)
+        text, added = self._source(table, table)
         if text is None:
             return False
         table.set("this", exp.Var(this=text))
@@ -151,7 +152,8 @@ class Rewriter:
 
     def _reject_whole_rows(self, table: exp.Table) -> None:
         """Raise SqlError if a COLUMNS pattern or a whole-row reference would expose hidden columns."""
-        select, alias = table.parent_select or table, table.alias.lower()
+        select = table.parent_select or table
+        alias = table.alias.lower()
         names = {column.lower() for stored in self._tables.values() for column in stored.declared.columns}
         names |= {item.alias.lower() for item in select.expressions}
         for node in select.find_all(exp.Column, exp.Anonymous):
@@ -203,11 +205,13 @@ class Rewriter:
             return stored, steps
         if isinstance(node, exp.Table):
             if (inner := _cte(node.name, at)) is None and (view := self._views.get(node.name.lower())):
-                inner, steps = parse_query(view.query), [view.columns, *steps]
+                inner = parse_query(view.query)
+                steps = [view.columns, *steps]
         elif isinstance(node, exp.Subquery | exp.CTE):
             inner = node.this
         elif isinstance(node, exp.Select) and _keeps_rows(node):
-            inner, steps = node.args["from_"].this, [node]
+            inner = node.args["from_"].this
+            steps = [node]
         path = None if inner is None else self._path_to_table(inner, inner)
         return path and (path[0], [*path[1], *steps])
 

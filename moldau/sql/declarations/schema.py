@@ -130,7 +130,8 @@ class DeclaredSchema:
             self.materialized_views[name] = view.name
 
     def _create_function(self, statement: CreateFunction) -> None:
-        name, function = statement.name.lower(), imported_function(statement)
+        name = statement.name.lower()
+        function = imported_function(statement)
         if self._functions.get(name, function) != function:
             raise SqlError(f"there is already a function {statement.name}: give this one another name")
         if name not in self._functions:

@@ -29,7 +29,8 @@ from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
 from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.values.types import field_type
 
-IS_ROW, POSITION = "moldau:is_row", "moldau:position"
+IS_ROW = "moldau:is_row"
+POSITION = "moldau:position"
 EVENT_TIME = "moldau:event_time"  # a hidden column, in milliseconds
 
 # Selects the current row of each key. Within a partition, the highest offset wins. Across partitions, the latest
@@ -97,7 +98,8 @@ class StoredTable:
         """Read the table's topic, and yield the requested columns as Arrow tables."""
         table = self.declared
         fields = {name: column for column, name in self._scanned.items() if name in scan.columns}
-        reader, topic = RowReader(run, table, self._plan, self._schemas), TopicReader(run, table.options["topic"], None)
+        reader = RowReader(run, table, self._plan, self._schemas)
+        topic = TopicReader(run, table.options["topic"], None)
         for partition, records, values in reader.read([*fields.values()], None if table.primary_key else scan.filter):
             batch = TopicBatch(topic, partition, records)
             arrays = {name: to_arrow(values[field]) for name, field in fields.items()}
@@ -123,7 +125,8 @@ class StoredTable:
         table = self.declared
         keys = (self._scanned[column] for column in table.primary_key)
         replaced = {name: f"any_value({name}) OVER (PARTITION BY raw_key)" for name in keys}
-        own_time, is_kept = "epoch_us(_timestamp)", "count(*) OVER log > 0"
+        own_time = "epoch_us(_timestamp)"
+        is_kept = "count(*) OVER log > 0"
         if table.time_column:
             own_time = f"coalesce({self._field_micros}, {own_time})"
             time = f"greatest(own_time, {_NEWEST_ROW})"

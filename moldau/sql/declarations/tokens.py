@@ -16,7 +16,8 @@ _QUALIFIED_NAME = re.compile(rf"({_NAME})(?:(?= \. ({_NAME})))?")
 
 def split_statements(text: str) -> Iterator[str]:
     """Yield each statement, padded to its original line and column so that error positions stay right."""
-    content, start = text.encode(), None
+    content = text.encode()
+    start = None
     for offset, is_end in [*_tokens(content), (len(content), True)]:
         if is_end and start is not None:
             before = content[:start].decode()

@@ -106,7 +106,8 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
             "session() must be alone in FROM: to join or rename, pass a subquery as its first argument", table
         )
     # `later` collects the names that have a value only after the sessions are formed.
-    later, aliases = set(_BOUNDS), []
+    later = set(_BOUNDS)
+    aliases = []
     for item in select.expressions:
         if isinstance(item, exp.Alias) and _columns(item) & later:
             later.add(item.alias.lower())
@@ -131,7 +132,8 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
 
 def _group_keys(select: exp.Select) -> Iterator[exp.Expr]:
     """Yield the GROUP BY expressions of a session query, with ALL and column numbers resolved."""
-    group, items = select.args["group"], select.expressions
+    group = select.args["group"]
+    items = select.expressions
     if special := group.find(exp.Rollup, exp.Cube, exp.GroupingSets):
         raise SqlError("sessions do not support ROLLUP, CUBE or GROUPING SETS: move that to an outer query", special)
     for key in (

@@ -56,7 +56,9 @@ class _Level:
 
 def _followed(names: frozenset[str], tokens: list[str]) -> FieldFlow:
     """Scan the query's tokens once, and add the aliases of expressions that use any of `names`."""
-    aliases, is_compared, levels = set(names), False, [_Level(1)]
+    aliases = set(names)
+    is_compared = False
+    levels = [_Level(1)]
     for index, token in enumerate(tokens[2:-1], 2):
         level = levels[-1]
         if token == "(":
@@ -89,7 +91,8 @@ def _end_item(level: _Level, item: list[str], end: str) -> list[str]:
         if level.position in level.first_names:
             names.append(level.first_names[level.position])
         level.has_field |= level.item_has_field
-    has_field, level.item_has_field = level.item_has_field, False
+    has_field = level.item_has_field
+    level.item_has_field = False
     level.clause, level.position = (level.clause, level.position + 1) if end == "," else (end, 0)
     if end == ";":
         level.first_names.clear()

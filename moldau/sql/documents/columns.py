@@ -85,7 +85,8 @@ class InferredColumns:
 
     def _add(self, fields: Collection[str]) -> list[str]:
         """Create columns for the new fields, up to the limit, and return their names."""
-        added, reads_other = [], self._is_named(OTHER)
+        added = []
+        reads_other = self._is_named(OTHER)
         for field in fields:
             if field in self.by_field:
                 continue
@@ -93,6 +94,8 @@ class InferredColumns:
                 self.shapes[OTHER] = JSON
                 continue
             column = take_name(field, fields, self._taken)
-            self.by_field[field], self.fields[column], self.shapes[column] = column, field, UNKNOWN
+            self.by_field[field] = column
+            self.fields[column] = field
+            self.shapes[column] = UNKNOWN
             added.append(column)
         return added

@@ -210,7 +210,8 @@ class DocumentTable:
 
     def _from_values(self, batch: DocumentBatch, names: Sequence[str]) -> pa.Table:
         """Convert a batch through Python values, widening the columns and skipping unreadable records."""
-        values, shapes = self._decoded(batch), self._columns.shapes
+        values = self._decoded(batch)
+        shapes = self._columns.shapes
         if reasons := self._unreadable(values):
             batch.skip(reasons)
             values = [None if index in reasons else value for index, value in enumerate(values)]

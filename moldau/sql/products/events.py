@@ -108,7 +108,8 @@ def _event_rows(
 
     Return the rows, and the offsets of any records that are not events.
     """
-    rows, foreign = [], []
+    rows = []
+    foreign = []
     cells = [None] * len(records) if records.headers is None else records.headers.to_list()
     columns = records.keys.to_list(), records.values, cells, records.timestamps.tolist(), records.offsets.tolist()
     for key, value, cell, time_ms, offset in zip(*columns, strict=True):
@@ -129,7 +130,8 @@ def _event_rows(
 
 def _described(stream: str, headers: dict[str, bytes | None]) -> tuple[Any, ...]:
     """Return an event's columns from `_stream` to `_metadata`, derived from its headers."""
-    digits, append_id = headers.get(_VERSION) or b"", (headers.get(_ID) or b"").decode()
+    digits = headers.get(_VERSION) or b""
+    append_id = (headers.get(_ID) or b"").decode()
     version = int(digits) if digits.isdigit() else None  # a masked version is not a number
     correlation, causation, metadata = _split_metadata(headers.get(_METADATA) or b"{}")
     event_id = append_id or f"{stream}@{version}"

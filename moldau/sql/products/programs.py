@@ -64,7 +64,8 @@ def find_program_table(addresses: Sequence[PartAddress], run: QueryRun, program:
 
     `program` is the program's own name, or the alias that its URL has in `addresses`.
     """
-    tables, problems = list[ProgramTable](), list[str]()
+    tables = list[ProgramTable]()
+    problems = list[str]()
     for alias, url in addresses:
         try:
             report: ProgramReport = _client(run, url).get(STATUS_PATH, ProgramReport)
@@ -113,7 +114,8 @@ def _window_bounds(sample: list[Row]) -> list[str]:
 
 def _column_types(table: ProgramTable, bounds: list[str]) -> dict[str, _ColumnType]:
     """Return the types of the columns that the program describes. Other columns are inferred later."""
-    report, types = table.report, {}
+    report = table.report
+    types = {}
     for name in (*report.keys, *bounds, *report.columns):
         family, _, scale = report.columns.get(name, "").removesuffix("]").partition("[")
         if table.mask and table.mask({name: None})[name] is not None:

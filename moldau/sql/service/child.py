@@ -78,7 +78,8 @@ def is_out_of_memory(error: Exception) -> bool:
 
 def serve(new_handler: Callable[[Callable[..., Database], str], Handler]) -> None:
     """Respond to the parent's frames, until the parent closes the socket that is this process's standard input."""
-    parent, sending = socket.socket(fileno=0), threading.Lock()
+    parent = socket.socket(fileno=0)
+    sending = threading.Lock()
 
     def send(kind: Kind, payload: bytes | memoryview = b"") -> None:
         with sending:

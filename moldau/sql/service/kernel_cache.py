@@ -36,7 +36,8 @@ class KernelCacheCopy:
         self._shared = Path(base, "moldau", f"kernels-{__version__}-{zlib.crc32(os.fsencode(__file__)):x}")
         with suppress(OSError):  # the process compiles any kernel that its copy lacks
             shutil.copytree(self._shared, directory)
-        self._directory, self._copied_s = directory, time.time()
+        self._directory = directory
+        self._copied_s = time.time()
 
     def fill_shared_if_needed(self) -> None:
         """Start filling the shared cache if the query process has had to compile a kernel."""

@@ -11,7 +11,9 @@ from moldau.streams.columnar.records import ValueSpans
 if __name__ == "__main__":
     leave_stopping_to_parent()
     # Numba compiles a kernel for the types of its arguments, so the arrays need no records.
-    data, numbers, table = np.zeros(64, np.uint8), np.empty(0, np.int64), np.empty((0, 5), np.int64)
+    data = np.zeros(64, np.uint8)
+    numbers = np.empty(0, np.int64)
+    table = np.empty((0, 5), np.int64)
     record_kernels.read_records(data, table, numbers, table, table, numbers, numbers, data)
     flat_columns(ValueSpans(data, numbers, numbers), {"field": BIGINT}, ["field"])
     json_kernels.instants(data, numbers, numbers, np.empty(0, np.bool_))

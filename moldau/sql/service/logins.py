@@ -89,7 +89,8 @@ class QueryLogin:
 
     def _access(self) -> Access:
         """Return the files and ports that the user's query process needs, besides Python's libraries."""
-        settings, system_cas = self._connection.settings, ssl.get_default_verify_paths()
+        settings = self._connection.settings
+        system_cas = ssl.get_default_verify_paths()
         # Leave out a properties file with inline certificates, because it may also hold the operator's password.
         certificates = set(tls_files(settings)) - set(inline_pem_files(settings).values())
         if feeds := os.environ.get(FEEDS_DIR):

@@ -116,7 +116,8 @@ class ProcessPool:
         if len(self._running) >= self._size:
             return None
         counts = Counter(ticket.login.owner for ticket in self._running)
-        busy, warm = [ticket.login for ticket in self._running], [process.login for process in self._idle]
+        busy = [ticket.login for ticket in self._running]
+        warm = [process.login for process in self._idle]
         for ticket in sorted(self._waiting, key=lambda ticket: counts[ticket.login.owner]):
             has_half = ticket.login.owner and 2 * counts[ticket.login.owner] >= self._size
             is_patient = self._now_s() - ticket.since_s < WARM_WAIT_S

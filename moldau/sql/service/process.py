@@ -93,7 +93,8 @@ class QueryProcess:
         self._socket.sendall(request)
         self._socket.settimeout(WATCH_S)
         watched_s = reported_s = time.monotonic()
-        reason, kill_s = "", math.inf
+        reason = ""
+        kill_s = math.inf
         while (now_s := time.monotonic()) < kill_s:
             kind, payload = self._receive()
             if kind == Kind.DONE:

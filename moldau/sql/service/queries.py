@@ -62,7 +62,8 @@ class QueryService:
         Raise QueryCancelled if `is_cancelled` returns true or the time is up, LimitExceeded at another limit, and
         QueryError if the process fails. Raise LoginFailed, KafkaError or Unreachable if the login cannot be confirmed.
         """
-        limits, began_s = self.limits, time.monotonic()
+        limits = self.limits
+        began_s = time.monotonic()
 
         def stop_reason() -> str:
             if is_cancelled() or self._pool.closed.is_set():

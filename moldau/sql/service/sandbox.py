@@ -20,22 +20,44 @@ from pathlib import Path
 from typing import NamedTuple
 
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446  # Landlock's system calls
-_PATH_RULE, _PORT_RULE = 1, 2
-_WRITE_FILE, _READ_FILE, _READ_DIR, _REMOVE, _CREATE, _TRUNCATE = 0x2, 0x4, 0x8, 0x30, 0x180, 0x4000
-_BIND_TCP, _CONNECT_TCP, _SEND_UDP = 0x1, 0x2, 0x8
+_PATH_RULE = 1
+_PORT_RULE = 2
+_WRITE_FILE = 0x2
+_READ_FILE = 0x4
+_READ_DIR = 0x8
+_REMOVE = 0x30
+_CREATE = 0x180
+_TRUNCATE = 0x4000
+_BIND_TCP = 0x1
+_CONNECT_TCP = 0x2
+_SEND_UDP = 0x8
 # These three tables map a version of Landlock to the rights that it added.
 _FILE_RIGHTS = {1: 0x1FFF, 2: 0x2000, 3: _TRUNCATE, 5: 0x8000}
 _PORT_RIGHTS = {4: _BIND_TCP | _CONNECT_TCP, 10: _SEND_UDP}
 _SCOPES = {6: 0x3}  # abstract Unix sockets and signals
 _SYSTEM_PATHS = (
-    *("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/usr/local/lib", "/etc/ld.so.cache", "/etc/localtime"),
-    *("/dev/null", "/dev/urandom", "/proc/self", "/proc/cpuinfo", "/sys/devices/system/cpu", "/sys/fs/cgroup"),
+    "/lib",
+    "/lib64",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/local/lib",
+    "/etc/ld.so.cache",
+    "/etc/localtime",
+    "/dev/null",
+    "/dev/urandom",
+    "/proc/self",
+    "/proc/cpuinfo",
+    "/sys/devices/system/cpu",
+    "/sys/fs/cgroup",
 )
 
-_SET_SECCOMP, _SET_NO_NEW_PRIVS, _FILTER_MODE = 22, 38, 2
+_SET_SECCOMP = 22
+_SET_NO_NEW_PRIVS = 38
+_FILTER_MODE = 2
 _LOAD, _IF_EQUAL, _IF_AT_LEAST, _RETURN = 0x20, 0x15, 0x35, 0x06  # BPF instructions
 _NUMBER_AT, _ARCHITECTURE_AT, _FAMILY_AT, _PROTOCOL_AT = 0, 4, 16, 32  # offsets in struct seccomp_data
-_ALLOW, _DENY = (_RETURN, 0, 0, 0x7FFF0000), (_RETURN, 0, 0, 0x50000 | errno.EACCES)
+_ALLOW = (_RETURN, 0, 0, 0x7FFF0000)
+_DENY = (_RETURN, 0, 0, 0x50000 | errno.EACCES)
 _X32_CALLS = 0x40000000
 # Each processor has its audit id, the number of the system call `socket`, and the numbers of the denied calls. These
 # are execve, execveat, listen, socketpair, io_uring_setup, and the variants of chmod.

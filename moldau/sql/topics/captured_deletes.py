@@ -110,7 +110,8 @@ class CapturedDeletes:
 
 def _candidates(batch: TopicBatch) -> dict[int, Any]:
     """Return the decoded values that may be change events, by index."""
-    values, decode = batch.records.values, batch.reader.decoder.value
+    values = batch.records.values
+    decode = batch.reader.decoder.value
     matches = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
     return {index: decode(values[index], batch.headers[index]) for index in pc.indices_nonzero(matches).to_pylist()}
 

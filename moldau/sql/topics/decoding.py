@@ -77,7 +77,8 @@ class TopicDecoder:
 
     def take_shapes(self) -> list[Shape]:
         """Return and forget the column types of the schemas that were used since the last call."""
-        shapes, self._new_shapes = self._new_shapes, {}
+        shapes = self._new_shapes
+        self._new_shapes = {}
         return list(chain.from_iterable(shapes.values()))
 
     def value(self, data: bytes | None, headers: list[Header]) -> Any:

@@ -46,7 +46,8 @@ _PASSES_MAX = 64
 
 def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
     """Return the table with the newest record of each key in a topic, without deleted keys."""
-    newest, reader = NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
+    newest = NewestRecords(TopicReader(run, topic, None))
+    reader = TopicReader(run, topic, mask)
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         """Yield batches with the newest record of each key."""
@@ -96,7 +97,8 @@ class NewestRecords:
         """
         count = 0
         for batch in self._reader.batches(Scan((), scan.filter)):
-            wanted, offsets = self._offsets[batch.partition], batch.records.offsets
+            wanted = self._offsets[batch.partition]
+            offsets = batch.records.offsets
             nearby = wanted[np.searchsorted(wanted, offsets[0]) : np.searchsorted(wanted, offsets[-1], "right")]
             batch = batch.only(np.isin(offsets, nearby))
             count += len(batch)

@@ -35,9 +35,11 @@ Chunks = Iterator[tuple[int, RecordColumns]]  # yields (partition, records)
 _POLL_S = 0.1
 # A read counts as stalled after this many connection timeouts. One timeout may be too short for a leader election.
 _STALL_TIMEOUTS = 3
-_SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
+_SAMPLE_PARTITIONS = 16
+_SAMPLE_RECORDS = 100
 # Short scans use small fetches and no compiled kernels. A long scan starts the same way if a LIMIT may end it early.
-_START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
+_START_RECORDS = 30_000
+_START_FETCH_BYTES = 128 << 10
 _LONG_SCAN_RECORDS = 50_000
 # Queries shorter than this get no compaction warning, because rolling and cleaning a segment takes time.
 _COMPACTION_MIN_S = 2.0
@@ -47,7 +49,9 @@ _FETCH_BYTES = 3 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
 # A chunk should take at most _CHUNK_BYTES of memory. A compressed batch does not state its decompressed size, so that
 # size is estimated: _LARGE_RECORD_BYTES per record, up to _FULL_BATCH_BYTES.
-_CHUNK_BYTES, _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES = 24 << 20, 64 << 10, 1 << 20
+_CHUNK_BYTES = 24 << 20
+_LARGE_RECORD_BYTES = 64 << 10
+_FULL_BATCH_BYTES = 1 << 20
 _TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
 _ELECTING = (
     ErrorCode.LEADER_NOT_AVAILABLE,
@@ -198,7 +202,8 @@ class TopicLog:
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
         total = sum(map(len, left.values()))
         progress.expect(total)
-        count, is_long = 0, total >= _LONG_SCAN_RECORDS
+        count = 0
+        is_long = total >= _LONG_SCAN_RECORDS
         try:
             for part in self._parts(left, _START_FETCH_BYTES, progress) if self.has_limit or not is_long else ():
                 yield from _chunks([part], ranges, decode_short)
@@ -347,4 +352,6 @@ def _pieces(part: FetchedPartition) -> Iterator[FetchedPartition]:
         size += min(batch.count * _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES) if batch.codec else 0
         if count >= _CHUNK_RECORDS or size >= _CHUNK_BYTES or stop == len(part.batches):
             yield part._replace(batches=part.batches[start:stop])
-            start, count, size = stop, 0, 0
+            start = stop
+            count = 0
+            size = 0

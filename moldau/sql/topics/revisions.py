@@ -12,7 +12,8 @@ from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.sql.topics.table import TopicBatch
 
 REVISION = pa.field("revision", pa.int32())
-_EARLY_HEADER, _REVISION_HEADER = "moldau.early", "moldau.revision"
+_EARLY_HEADER = "moldau.early"
+_REVISION_HEADER = "moldau.revision"
 _DIGITS_MAX = 9  # a revision with more digits could overflow the int32 column
 
 

@@ -85,7 +85,8 @@ def _json(node: Any, outer: tuple[int, ...]) -> Shape:
     """Return the column type for a JSON Schema node. `outer` identifies the enclosing schemas."""
     if (node := only_branch(node)) is None or id(node.schema) in outer or len(outer) > _DEPTH_MAX:
         return UNKNOWN
-    content, outer = node.schema, (*outer, id(node.schema))
+    content = node.schema
+    outer = (*outer, id(node.schema))
     if str(content.get("title")).startswith(_CONVERTED):
         return UNKNOWN
     if properties := content.get("properties"):

@@ -107,8 +107,11 @@ class _Partitions:
             name: TopicSnapshot(topic.topic_id, len(topic.partitions), now_s) for name, topic in self._topics.items()
         }
         for key in sorted(self._leaders):
-            snapshot, partition, tail = topics[key[0]], key[1], tails[key]
-            snapshot.ranges[partition], snapshot.skipped[partition] = range(starts[key], tail.end), tail.skipped
+            snapshot = topics[key[0]]
+            partition = key[1]
+            tail = tails[key]
+            snapshot.ranges[partition] = range(starts[key], tail.end)
+            snapshot.skipped[partition] = tail.skipped
             snapshot.may_be_torn |= tail.may_be_torn or tail.is_unconfirmed
             if tail.end < tail.high_watermark and (tail.hides_records or tail.may_be_torn):
                 snapshot.with_open_transaction.append(partition)
@@ -188,7 +191,8 @@ class _Partitions:
             blocked = {key: offset for key, offset in stable.items() if offset < tails[key].end}
             if not blocked or time.monotonic() >= deadline_s:
                 for key, offset in blocked.items():
-                    tails[key].end, tails[key].may_be_torn = offset, True
+                    tails[key].end = offset
+                    tails[key].may_be_torn = True
                 return
             time.sleep(_POLL_S)
 

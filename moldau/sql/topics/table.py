@@ -31,7 +31,8 @@ from moldau.sql.topics.log import positions, selected
 from moldau.streams.columnar.headers import Header, unpack_headers
 from moldau.streams.columnar.records import RecordColumns, ValueSpans
 
-KEY, HEADERS = "_key", "_headers"
+KEY = "_key"
+HEADERS = "_headers"
 RECORD_COLUMNS = pa.schema(
     {
         KEY: pa.string(),
@@ -150,7 +151,8 @@ class TopicBatch:
 
     def skip(self, reasons: Mapping[int, str]) -> None:
         """Report the records at these indexes as unreadable."""
-        topic, offsets = self.reader.log.name, self.records.offsets[list(reasons)].tolist()
+        topic = self.reader.log.name
+        offsets = self.records.offsets[list(reasons)].tolist()
         first = f"at offset {offsets[0]} of partition {self.partition}, {next(iter(reasons.values()))}"
         self.reader.run.unreadable_offsets(topic, self.partition, offsets, f"{first}; records('{topic}') shows it")
 
@@ -208,7 +210,8 @@ def checked_batches(
     For `Reading.TABLE`, the function raises QueryError if the topic may be a view whose declaration cannot be read.
     A warning is not enough, because dashboards do not show it.
     """
-    run, topic = reader.run, reader.log.name
+    run = reader.run
+    topic = reader.log.name
     is_compacted = False if reading is Reading.HISTORY else reader.log.is_compacted()
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:

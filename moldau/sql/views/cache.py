@@ -50,13 +50,16 @@ class ViewCache:
 
         A call that fails or is cancelled leaves the cache as it was.
         """
-        snapshot, bytes_max, now_s = reader.log.snapshot, reader.run.limits.view_cache_bytes, self._clock()
+        snapshot = reader.log.snapshot
+        bytes_max = reader.run.limits.view_cache_bytes
+        now_s = self._clock()
         if not bytes_max or len(snapshot.ranges) < snapshot.partition_count:
             return None
         self._entries = {key: old for key, old in self._entries.items() if old.rows or now_s < old.stored_s + RETRY_S}
         key = view.topic, *columns
         source = view, list(view.columns), reader.decoder.mask, snapshot.topic_id, snapshot.partition_count
-        refresh, rows = Refresh(view, reader, decoder, columns), None
+        refresh = Refresh(view, reader, decoder, columns)
+        rows = None
         if (entry := self._entries.get(key)) and entry.source == source:
             if not isinstance(entry.rows, CachedRows):
                 return None

@@ -56,7 +56,8 @@ class CachedRows:
     def compacted(self, *, has_row_keys: bool) -> CachedRows:
         """Return a copy without the replaced rows and records."""
         tables = (_packed(pa.concat_tables(self.tables).filter(self.are_current)),) if self.tables else ()
-        index, ids = compacted(np.hstack(self.index), has_row_keys=has_row_keys), self.ids[self.are_current]
+        index = compacted(np.hstack(self.index), has_row_keys=has_row_keys)
+        ids = self.ids[self.are_current]
         return replace(self, index=(index, EMPTY_INDEX), tables=tables, ids=ids, are_current=np.ones(len(ids), bool))
 
 
@@ -98,7 +99,8 @@ class Refresh:
         else:  # this is the first read, or retention has deleted records
             records = np.hstack(index)
             affected = records[:, records[ID] // len(starts) >= starts[records[PARTITION]]]
-            index, places = (EMPTY_INDEX, affected), np.arange(len(old.ids))
+            index = (EMPTY_INDEX, affected)
+            places = np.arange(len(old.ids))
         current = record_index.current_ids(affected, has_row_keys=self._has_row_keys)
         are_current = old.are_current.copy()
         are_current[places] = np.isin(old.ids[places], current)
@@ -118,11 +120,13 @@ class Refresh:
 
     def _indexed(self, batches: Iterable[TopicBatch]) -> tuple[Numbers, list[TopicBatch]]:
         """Return the index of some batches. Also return the last batches, up to `_HELD_RECORDS` records."""
-        parts, held = [EMPTY_INDEX], []
+        parts = [EMPTY_INDEX]
+        held = []
         for batch in batches:
             held.append(batch)
             if sum(map(len, held)) > _HELD_RECORDS:
-                parts, held = [*parts, index_of(held, has_row_keys=self._has_row_keys)], []
+                parts = [*parts, index_of(held, has_row_keys=self._has_row_keys)]
+                held = []
             if sum(part.nbytes for part in parts[1:]) > min(parts[0].nbytes, _APPENDED_SHARE * self._bytes_max):
                 parts = [compacted(np.hstack(parts), has_row_keys=self._has_row_keys)]
                 self._require_room(2 * parts[0].nbytes)  # assume that the rows need as much as the index
@@ -141,7 +145,9 @@ class Refresh:
             spans = {int(partition): offsets[partitions == partition] for partition in np.unique(partitions)}
             ranges = {partition: range(span[0], span[-1] + 1) for partition, span in spans.items()}
             chunks = self._reader.log.read_ranges(ranges)
-        tables, ids, size_bytes = [], [rows.ids], 0
+        tables = []
+        ids = [rows.ids]
+        size_bytes = 0
         for chunk in chunks:
             numbers = record_ids(batch := TopicBatch(self._reader, *chunk))
             if (are_wanted := wanted.take(np.searchsorted(wanted, numbers), mode="clip") == numbers).any():

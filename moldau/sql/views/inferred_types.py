@@ -31,7 +31,8 @@ _PLAIN_TYPES = {**dict.fromkeys(_INTEGERS, "BIGINT"), "uuid": "VARCHAR", "time":
 def inferred_table(run: QueryRun, rows: ViewRows, declared: ScannedTable, columns: Collection[str]) -> ScannedTable:
     """Return a view's table, in which `columns` have inferred types instead of their declared types."""
     reserved = {VALUE, OTHER, *declared.schema.names}
-    sources, expressions = {}, {}
+    sources = {}
+    expressions = {}
     for source, column in rows.columns.items():
         if column not in columns:
             continue

@@ -41,7 +41,8 @@ def new_records(
             unread[partition] = range(max(offsets.start, firsts[partition] - 1), offsets.stop)
 
     def check(part: FetchedPartition) -> None:
-        partition, stop = part.partition, unread[part.partition].stop
+        partition = part.partition
+        stop = unread[part.partition].stop
         if record := identity_at(part, stop - 1):
             last_records[partition] = record
         if part.first_gap is not None and max(part.first_gap, firsts.get(partition, stop)) < stop:

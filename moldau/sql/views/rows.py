@@ -82,7 +82,8 @@ class ViewRows:
         """Return the named columns of `schema` and `RECORD_COLUMNS`. A tombstone's declared columns are NULL."""
         self._run.check()
         fields = {name: self._rows.attributes[self.columns[name]] for name in names if name in self.columns}
-        needed, columns = list(fields.values()), None
+        needed = list(fields.values())
+        columns = None
         spans = batch.records.spans if batch.records.is_from_kernels else None
         if needed and self._mask is None and self.view.format == JSON and spans is not None:
             columns = _json_projection(self._rows, tuple(needed)).read(spans)
@@ -132,7 +133,9 @@ class ViewRows:
 
     def _decode_singly(self, batch: TopicBatch, fields: Sequence[str]) -> tuple[TopicBatch, dict[str, pl.Series]]:
         """Decode one record at a time. Return the records that fit the declaration, and their columns."""
-        read, rows, reasons = self._payload_reader(batch), [], {}
+        read = self._payload_reader(batch)
+        rows = []
+        reasons = {}
         for index, data in enumerate(batch.records.values):
             try:
                 payload: Payload = ({}, UNKNOWN_TYPE) if data is None else read(data)

@@ -52,9 +52,11 @@ def view_table(
 
 def _declared_table(rows: ViewRows, reader: TopicReader, reading: Reading, cache: ViewCache) -> ScannedTable:
     """Return the table of the records that `reading` selects, from the cache if possible."""
-    run, view = reader.run, rows.view
+    run = reader.run
+    view = rows.view
     record_columns = pa.schema([]) if reading is Reading.TABLE else RECORD_COLUMNS
-    schema, select = pa.schema([*rows.schema, *record_columns]), rows.select(record_columns.names, {})
+    schema = pa.schema([*rows.schema, *record_columns])
+    select = rows.select(record_columns.names, {})
     count = reader.log.offset_count
     batches: Callable[[Scan], Iterator[TopicBatch]]
     if reading in (Reading.NAME, Reading.HISTORY):
@@ -65,7 +67,8 @@ def _declared_table(rows: ViewRows, reader: TopicReader, reading: Reading, cache
         return ScannedTable(schema, cached.scan, select, rows=len(cached.ids))
     elif view.has_row_keys:
         newest = NewestRecords(TopicReader(run, view.topic, None), may_be_captured=False)
-        batches, count = newest.batches, newest.count
+        batches = newest.batches
+        count = newest.count
     else:
         batches = partial(_unretracted, reader)
 

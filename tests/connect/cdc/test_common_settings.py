@@ -94,7 +94,8 @@ def test_the_placeholder_of_an_unchanged_value_is_not_masked(mask: str) -> None:
 
 def test_two_columns_cannot_share_a_field() -> None:
     columns = [Column(name, schemas.STRING) for name in ("größe", "grüße")]
-    settings, source = {"field.name.adjustment.mode": "avro"}, schemas.source_schema("postgresql", {})
+    settings = {"field.name.adjustment.mode": "avro"}
+    source = schemas.source_schema("postgresql", {})
     with pytest.raises(ConfigError, match="größe and grüße"):
         TableEvents(connector(settings), ORDERS, columns, [], source)
     TableEvents(connector(settings | {"column.exclude.list": ".*grüße"}), ORDERS, columns, [], source)

@@ -37,7 +37,8 @@ from tests.connect.converters.captured import CAPTURE, CONFLUENT, converters, de
 from tests.connect.matrices import prove_off_diagonal
 from tests.support.apps.log_transforms import settings_of_steps
 
-TABLE, TOPIC = TableId("public", "t"), "db.public.t"
+TABLE = TableId("public", "t")
+TOPIC = "db.public.t"
 JSON = converters("JsonConverter")
 MINE = "python:tests.support.apps.transform_functions:"
 Steps = Sequence[tuple[str, dict[str, str]]]
@@ -58,7 +59,8 @@ class Table:
 
     def __init__(self, steps: Steps = (), settings: Mapping[str, str] | None = None) -> None:
         own = {name: value for name, value in CAPTURE.items() if name not in ("name", "connector.class")}
-        self.connector, self.steps = PostgresSource("c", own | dict(settings or {})), steps
+        self.connector = PostgresSource("c", own | dict(settings or {}))
+        self.steps = steps
         self.connector.destinations = WorkerDestinations(Chain(build_steps(transforms(steps))), Connection("", {}))
         self.history = self.connector.history
         texts = [Column(name, schemas.STRING) for name in ("aggregatetype", "aggregateid", "payload")]
@@ -196,7 +198,8 @@ def test_an_outbox_publishes_no_event_twice_and_without_its_tables_headers() -> 
 @pytest.mark.parametrize(("is_taken", "offsets"), [(False, [0, 1]), (True, [0, 1, 2, 3])])
 def test_other_sinks_get_repeated_rows_only_if_they_take_them(is_taken: bool, offsets: list[int]) -> None:
     settings = JSON | {"name": "f", "connector.class": "FileStreamSink", "file": "out", "topics": TOPIC}
-    config, counts = validate_config(settings, WorkerSettings({})), Counter[str]()
+    config = validate_config(settings, WorkerSettings({}))
+    counts = Counter[str]()
     messages: list[Any] = [
         Message(topic=TOPIC, partition=0, offset=offset, key=sent.key, value=sent.value, headers=list(sent.headers))
         for offset, sent in enumerate(Table().read_again(1, 2).read_again().sent())

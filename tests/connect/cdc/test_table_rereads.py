@@ -98,8 +98,12 @@ def test_the_last_record_counts_the_rows_and_changes_also_across_a_restart() -> 
     capture.restart()
     capture.batch(*capture.events.delete([2], {}))
     assert capture.finish() == [
-        *(("r", 1, "reading", 0), ("r", 2, "reading", 0), ("c", 7, "reading", 0), ("d", 1)),
-        *(("r", 3, "last", 4), ("d", 2, "read", 4)),
+        ("r", 1, "reading", 0),
+        ("r", 2, "reading", 0),
+        ("c", 7, "reading", 0),
+        ("d", 1),
+        ("r", 3, "last", 4),
+        ("d", 2, "read", 4),
     ]
 
 

@@ -49,7 +49,8 @@ def remember(trip: Trip, context: Context[Trip]) -> None:
 
 @pytest.fixture(scope="module")
 def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
-    app, keep = App("harbour"), timedelta(days=1)
+    app = App("harbour")
+    keep = timedelta(days=1)
     app.table("boats", value=Trip, name="latest").group_by("size").aggregate("per-size", n=count())
     trips = app.stream("trips", value=Trip)
     trips.group_by("town", "size").aggregate("pairs", n=count(), total=sum("price"))

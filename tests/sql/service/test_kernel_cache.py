@@ -59,7 +59,8 @@ def test_large_scans_of_a_confined_process_need_only_the_shared_kernels(tmp_path
     columns = {"n": "BIGINT", "note": "VARCHAR", "sold": "TIMESTAMP WITH TIME ZONE"}
     view = ViewDeclaration("", "sales", "sales", "", ViewKind.UPDATING, columns, has_row_keys=True)
     with ThreadedBroker() as broker, postgres_port(broker.bootstrap_servers) as url, psycopg.connect(url) as client:
-        topics, records = Topics(broker.bootstrap_servers), [Sent(row, str(key)) for key in range(50_000)]
+        topics = Topics(broker.bootstrap_servers)
+        records = [Sent(row, str(key)) for key in range(50_000)]
         make_topic(topics.bootstrap, "sales", 1, {VIEW_CONFIG: msgspec.json.encode(view).decode()})
         topics.append("sales", records)
         for table in ("sales", topics.new(records)):

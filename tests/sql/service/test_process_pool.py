@@ -47,7 +47,8 @@ def process_of(pool, user, **options):
 
 
 def test_a_process_serves_one_login_until_it_is_evicted(pool):
-    ann, bob = process_of(pool, "ann"), process_of(pool, "bob")
+    ann = process_of(pool, "ann")
+    bob = process_of(pool, "bob")
     assert process_of(pool, "ann") is ann
     assert process_of(pool, "ann", password="new") not in (ann, bob)
     assert not bob.close.called

@@ -27,7 +27,8 @@ def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, 
         {"n": 1, "empty": None, "user": {"name": "a"}, "tags": []},
         {"n": 1.5, "empty": 7, "user": {"age": 3}, "tags": [{"k": True}, None], "traceId": "x"},
     )
-    topic, path = topics.new(values), tmp_path / "values.json"
+    topic = topics.new(values)
+    path = tmp_path / "values.json"
     path.write_text("\n".join(map(json.dumps, values)))
     metadata = "NULL _key, NULL _timestamp, NULL _partition, NULL _offset, NULL _headers"
     with duckdb.connect() as oracle:
@@ -90,7 +91,8 @@ def test_fields_that_sql_cannot_tell_apart_get_a_number(topics, database) -> Non
 
 
 def test_fields_beyond_the_limit_share_a_column(topics) -> None:
-    topic, limits = topics.new(amid({"a": 1}, {"b": 2})), sql.Limits(columns_max=1)
+    topic = topics.new(amid({"a": 1}, {"b": 2}))
+    limits = sql.Limits(columns_max=1)
     result = sql.query(f"SELECT max(_other->>'b') FROM {topic}", bootstrap_servers=topics.bootstrap, limits=limits)
     assert result.rows() == [("2",)]
 
@@ -105,7 +107,8 @@ def test_an_unreadable_record_is_counted_once(topics, database) -> None:
 
 
 def test_values_that_are_no_objects_are_one_column(topics, database) -> None:
-    lines, numbers = topics.new([b"one", b'"two"', b"1.50", b"null", b"x", b"y", {"n": 1}]), topics.new([1, 2])
+    lines = topics.new([b"one", b'"two"', b"1.50", b"null", b"x", b"y", {"n": 1}])
+    numbers = topics.new([1, 2])
     rows = database.query(f"SELECT _value, n FROM {lines}").rows()
     assert rows == [*((text, None) for text in ("one", '"two"', "1.50", "null", "x", "y")), ('{"n": 1}', 1)]
     assert database.query(f"SELECT sum(_value) FROM {numbers}").rows() == [(3,)]

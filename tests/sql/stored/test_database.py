@@ -48,7 +48,8 @@ def test_a_view_sees_new_records_and_fields(topics, database) -> None:
 
 
 def test_a_statement_that_starts_again_writes_once(topics, database, tmp_path) -> None:
-    topic, path = topics.new(amid({"n": 1}, {"n": 0.5})), tmp_path / "n.parquet"
+    topic = topics.new(amid({"n": 1}, {"n": 0.5}))
+    path = tmp_path / "n.parquet"
     database.query("CREATE TABLE kept AS SELECT 0::DOUBLE AS n")
     database.query(f"INSERT INTO kept SELECT n FROM {topic}; COPY {topic} TO '{path}'")
     assert database.query(f"SELECT sum(n), (SELECT sum(n) FROM kept) FROM '{path}'").rows() == [(300.5, 300.5)]
@@ -156,7 +157,8 @@ def test_several_threads_read_one_large_result(database) -> None:
 
 
 def test_scans_skip_a_bootstrap_server_that_is_not_in_the_cluster(topics, monkeypatch) -> None:
-    ports, create = set(), LeaderCache.__init__
+    ports = set()
+    create = LeaderCache.__init__
 
     def note_first_server(cache, connection) -> None:
         ports.add(int(connection.bootstrap.split(",")[0].rpartition(":")[2]))

@@ -16,9 +16,31 @@ from moldau.streams.columnar.records import from_lists
 pytestmark = pytest.mark.slow
 
 TEXTS = (
-    *("null", "true", "0", "-0", "-0.0", "7", "9007199254740993", "9223372036854775808", "1.50", "1e-7", "1e999"),
-    *("0.30000000000000004", "0.1234567890123456789", "9007199254740993.0", "[1]", '{"a":1}', '""', '"é\\n\\u00e9"'),
-    *('"NaN"', '"2026-01-01"', '"2026-01-01T10:00:00+01:00"', '"2026-01-01 10:00"', '"10:00:00"', '1,"new":1', "01"),
+    "null",
+    "true",
+    "0",
+    "-0",
+    "-0.0",
+    "7",
+    "9007199254740993",
+    "9223372036854775808",
+    "1.50",
+    "1e-7",
+    "1e999",
+    "0.30000000000000004",
+    "0.1234567890123456789",
+    "9007199254740993.0",
+    "[1]",
+    '{"a":1}',
+    '""',
+    '"é\\n\\u00e9"',
+    '"NaN"',
+    '"2026-01-01"',
+    '"2026-01-01T10:00:00+01:00"',
+    '"2026-01-01 10:00"',
+    '"10:00:00"',
+    '1,"new":1',
+    "01",
 )
 
 
@@ -45,7 +67,8 @@ def test_the_kernel_reads_ordinary_json(is_ascii: bool, ending: str) -> None:
     lines = [(json.dumps(row, ensure_ascii=is_ascii) + ending).encode()] * 256
     spans = from_lists([None] * 256, lines, [0] * 256, range(256)).spans
     spans.sizes[0] = -1
-    fields, wanted = widened(scalars.UNKNOWN, [row]).fields, ["f1", "f65", "größe", "a\\b"]
+    fields = widened(scalars.UNKNOWN, [row]).fields
+    wanted = ["f1", "f65", "größe", "a\\b"]
     columns = flat_columns(spans, fields, wanted)
     assert [column.to_pylist()[:2] for column in columns] == [[None, row[name]] for name in wanted]
     assert flat_columns(spans.taken(slice(1)), fields, wanted)[0].to_pylist() == [None]

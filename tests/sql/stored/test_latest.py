@@ -16,12 +16,19 @@ pytestmark = pytest.mark.slow
 def test_each_key_has_its_newest_record_unless_it_is_deleted(topics, database) -> None:
     retraction = {"moldau.retraction": "true"}
     records = [
-        *(Sent({"n": "old"}, "clock", timestamp=9), Sent({"n": 1}, "clock", timestamp=1)),
-        *(Sent({"n": 0}, "moved", 0, 1), Sent({"n": 2}, "moved", 1, 2)),
-        *(Sent({"n": 0}, "deleted"), Sent(None, "deleted")),
-        *(Sent({"n": 0}, "broken"), Sent(b"{", "broken")),
-        *(Sent({"n": 0}, "retracted"), Sent({"n": 0}, "retracted", headers=retraction)),
-        *(Sent({"n": 0}, "revised"), Sent({"n": 3}, "revised"), Sent({"n": 0}, "revised", headers=retraction)),
+        Sent({"n": "old"}, "clock", timestamp=9),
+        Sent({"n": 1}, "clock", timestamp=1),
+        Sent({"n": 0}, "moved", 0, 1),
+        Sent({"n": 2}, "moved", 1, 2),
+        Sent({"n": 0}, "deleted"),
+        Sent(None, "deleted"),
+        Sent({"n": 0}, "broken"),
+        Sent(b"{", "broken"),
+        Sent({"n": 0}, "retracted"),
+        Sent({"n": 0}, "retracted", headers=retraction),
+        Sent({"n": 0}, "revised"),
+        Sent({"n": 3}, "revised"),
+        Sent({"n": 0}, "revised", headers=retraction),
         Sent({"n": 0}),
     ]
     topic = topics.new(records, 2)

@@ -80,7 +80,8 @@ def test_a_long_scan_notices_late_fields_and_bad_records(database, long_topic) -
 
 
 def test_a_scan_omits_newer_records_and_reports_deleted_ones(topics, database) -> None:
-    topic, report = topics.new(range(4)), ScanReport()
+    topic = topics.new(range(4))
+    report = ScanReport()
     log = open_log(database.connection, topic, report)
     topics.append(topic, [4])
     Admin(database.connection).delete_records({(topic, 0): 2})
@@ -107,7 +108,8 @@ def test_a_latest_time_ends_a_scan_only_if_the_broker_sets_timestamps(topics, da
 
 
 def test_an_open_transaction_is_reported(topics, database) -> None:
-    topic, producer = topics.new([1]), Producer({"bootstrap.servers": topics.bootstrap, "transactional.id": "open"})
+    topic = topics.new([1])
+    producer = Producer({"bootstrap.servers": topics.bootstrap, "transactional.id": "open"})
     producer.list_topics(topic, 30)
     producer.init_transactions()
     producer.begin_transaction()
@@ -122,7 +124,8 @@ def test_an_open_transaction_is_reported(topics, database) -> None:
 def test_gaps_cause_a_warning_only_if_the_topic_has_grown(topics, database, monkeypatch, is_updated: bool) -> None:
     monkeypatch.setattr("moldau.sql.topics.log._COMPACTION_MIN_S", 0)
     monkeypatch.setattr("moldau.client.consumer.bulk_reader._first_gap", lambda position, _: position)
-    topic, report = topics.new([{}]), ScanReport()
+    topic = topics.new([{}])
+    report = ScanReport()
     log = open_log(database.connection, topic, report)
     topics.append(topic, [{}] * is_updated)
     list(log.read())
@@ -130,7 +133,8 @@ def test_gaps_cause_a_warning_only_if_the_topic_has_grown(topics, database, monk
 
 
 def test_a_snapshot_ignores_new_records_and_reports_deleted_ones(topics, database) -> None:
-    topic, admin = topics.new([{}] * 3), AdminClient({"bootstrap.servers": topics.bootstrap})
+    topic = topics.new([{}] * 3)
+    admin = AdminClient({"bootstrap.servers": topics.bootstrap})
     with database.snapshot():
         assert not database.query(f"FROM {topic}").is_incomplete
         topics.append(topic, [{}] * 5)

@@ -20,7 +20,8 @@ from tests.support.stored_topics import Sent, amid
 
 pytestmark = pytest.mark.slow
 
-NOON, NOON_TEXT = datetime(2026, 1, 1, 12, tzinfo=UTC), "2026-01-01T12:00:00Z"
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
+NOON_TEXT = "2026-01-01T12:00:00Z"
 
 
 @pytest.fixture(scope="module")
@@ -109,7 +110,8 @@ def test_older_records_get_the_defaults_and_aliases_of_the_newest_schema(topics,
         children = {"name": "children", "type": ["null", {"type": "array", "items": "Row"}], "default": None}
         return json.dumps({"type": "record", "name": "Row", "fields": [*fields, children]})
 
-    topic, value = topics.new(), {"cost": 19.99, "children": [{"cost": 1}]}
+    topic = topics.new()
+    value = {"cost": 19.99, "children": [{"cost": 1}]}
     topics.append(
         topic, [encoded(registry, f"{topic}-value", "AVRO", schema({"name": "cost", "type": "float"}), value)]
     )
@@ -172,9 +174,11 @@ def test_a_masked_field_is_hidden_under_all_its_names(topics, registry, database
     topic = topics.new()
     for name, aliases in (("a", []), ("b", ["a"]), ("c", ["b"])):
         fields = [{"name": name, "type": "string", "aliases": aliases}, {"name": "n", "type": "int"}]
-        text, value = json.dumps({"type": "record", "name": "Row", "fields": fields}), {name: "secret", "n": 1}
+        text = json.dumps({"type": "record", "name": "Row", "fields": fields})
+        value = {name: "secret", "n": 1}
         if kind == "PROTOBUF":
-            text, value = proto(f"string {name} = 1; int32 n = 2;"), {"Row": value}
+            text = proto(f"string {name} = 1; int32 n = 2;")
+            value = {"Row": value}
         data = encoded(registry, f"{topic}-value", kind, text, value)
         topics.append(topic, [Sent(data, data)])
     rules = [FieldMask(fields=((rule,),))]

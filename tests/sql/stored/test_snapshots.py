@@ -99,7 +99,8 @@ def test_a_commit_in_progress_moves_the_end_after_it(topics, database, monkeypat
 
 @pytest.mark.parametrize("is_in_all_partitions", [True, False])
 def test_an_open_transaction_causes_no_wait_and_no_warning(topics, monkeypatch, is_in_all_partitions: bool) -> None:
-    first, second = topics.new([{}]), topics.new([{}], 1 if is_in_all_partitions else 2)
+    first = topics.new([{}])
+    second = topics.new([{}], 1 if is_in_all_partitions else 2)
     if is_in_all_partitions:  # the user then needs no right to describe the transaction
         monkeypatch.setattr(snapshots, "producer_states", lambda *_: {})
     producer = open_transaction(topics, first, second)
@@ -140,7 +141,8 @@ def test_an_idle_transaction_is_checked_with_its_coordinator(
     topics, database, monkeypatch, state, count, warns
 ) -> None:
     first, second = topics.new(), topics.new()
-    producer, calls = open_transaction(topics, second), []
+    producer = open_transaction(topics, second)
+    calls = []
 
     def producer_states(_brokers, producer_ids):
         calls.append(producer_ids)

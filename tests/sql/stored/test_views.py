@@ -89,7 +89,8 @@ def view_of(topics, records, **fields):
 
 @pytest.mark.parametrize("form", FORMATS)
 def test_a_view_has_the_types_and_values_of_its_query(dashboard, form):
-    actual, expected = dashboard.query(f'FROM "{form}"'), dashboard.query(EXPECTED)
+    actual = dashboard.query(f'FROM "{form}"')
+    expected = dashboard.query(EXPECTED)
     assert (actual.columns, actual.types, actual.rows()) == (expected.columns, expected.types, expected.rows())
     assert "is NULL" not in str(actual.warnings)
 
@@ -217,7 +218,9 @@ def test_every_query_warns_of_rows_from_before_a_rename(dashboard, topics):
 
 
 def test_the_old_topic_of_a_view_names_the_new_topic(dashboard, topics):
-    old, new, connection = view_of(topics, [], program="mover"), topics.new(), dashboard.connection
+    old = view_of(topics, [], program="mover")
+    new = topics.new()
+    connection = dashboard.connection
     view = ViewDeclaration("", "v", new, "", ViewKind.WINDOWED, {"n": "INTEGER"})
     wait_until(lambda: old in dashboard.views())
     for _ in range(2):
@@ -301,7 +304,8 @@ def test_masks_hold_for_json_values_and_inferred_types(database, parcels):
 )
 def test_the_postgres_port_returns_the_types_that_it_has_described(database, parcels, condition, value):
     with sql.Database(database.connection, views_as_tables=True) as own:
-        queries, text = PostgresQueries(own, "ada"), f"SELECT n, day FROM {parcels} WHERE {condition}"
+        queries = PostgresQueries(own, "ada")
+        text = f"SELECT n, day FROM {parcels} WHERE {condition}"
         described = queries.describe(text, [], {})
         parameter = parameter_value(own.duckdb, postgres_type(described.parameter_types[0]).oid, value, False)
         result = queries.query(text, [parameter], {})

@@ -98,8 +98,10 @@ def random_record(rng: random.Random, keys: int) -> Sent:
 @pytest.mark.parametrize("has_row_keys", [True, False])
 @pytest.mark.parametrize("seed", seed_range("view_cache", test=1, prove=2000))
 def test_cached_rows_equal_the_uncached_rows(views, monkeypatch, seed: int, has_row_keys: bool) -> None:
-    rng, topic = random.Random(seed), views.view(0, 3, has_row_keys=has_row_keys)
-    keys, ends = rng.choice([3, 20]), [0, 0, 0]
+    rng = random.Random(seed)
+    topic = views.view(0, 3, has_row_keys=has_row_keys)
+    keys = rng.choice([3, 20])
+    ends = [0, 0, 0]
     columns = "(n, _key, _partition, _offset, _timestamp, _headers)::TEXT" if has_row_keys else "(n, _key)::TEXT"
     for step in range(6):
         monkeypatch.setattr(cached_rows, "_HELD_RECORDS", rng.choice([5, 1000]))
@@ -184,7 +186,8 @@ def test_a_view_that_is_too_large_is_tried_again_only_later(views, monkeypatch) 
 
 
 def test_a_transaction_that_a_query_has_skipped_appears_in_the_next_query(views, monkeypatch) -> None:
-    topic, producers = views.view(has_row_keys=False), []
+    topic = views.view(has_row_keys=False)
+    producers = []
     for n in range(2):
         producers.append(
             producer := Producer({"bootstrap.servers": views.bootstrap, "transactional.id": f"{topic}{n}"})
@@ -196,7 +199,8 @@ def test_a_transaction_that_a_query_has_skipped_appears_in_the_next_query(views,
         producer.flush()
     producers[1].commit_transaction()
     wait_until(lambda: Admin(views.connection).offsets([(topic, 0)], latest=True) == {(topic, 0): 3})
-    views.database.limits, wait = replace(LIMITS, transaction_wait_s=60), _Partitions._wait_for_skipped
+    views.database.limits = replace(LIMITS, transaction_wait_s=60)
+    wait = _Partitions._wait_for_skipped
     with monkeypatch.context() as patch:
         patch.setattr(_Partitions, "_wait_for_skipped", lambda *args: producers[0].commit_transaction() or wait(*args))
         assert views.values(topic) == [1]

@@ -37,7 +37,8 @@ from moldau.core.base.errors import ConfigError
 
 _HEADER = struct.Struct("<IBIIIH")  # seconds, type, server id, size, position of the next event, flags
 _PACKET_BYTES_MAX = 0xFFFFFF
-_CANNOT_DUMP, _SAME_SERVER_ID = 1236, 4052
+_CANNOT_DUMP = 1236
+_SAME_SERVER_ID = 4052
 _HEARTBEAT_S = 0.2
 _ROWS = frozenset({23, 24, 25, 30, 31, 32})
 _COMPRESSION, _UNCOMPRESSED_SIZE, _ZSTD = 2, 3, 0  # field ids and a compression type in a compressed transaction
@@ -149,7 +150,8 @@ class Binlog:
 
     def _explained(self, error: pymysql.MySQLError) -> Exception:
         """Translate a known error of the binlog dump into an exception with advice. Return other errors unchanged."""
-        code, text = code_of(error), str(error.args[-1])
+        code = code_of(error)
+        text = str(error.args[-1])
         if code == _SAME_SERVER_ID or (code == _CANNOT_DUMP and "same server_" in text):
             return ConnectionError(
                 f"another replica or connector uses database.server.id {self._settings.server_id}; choose a unique id"
@@ -203,7 +205,8 @@ class Binlog:
             self._parts.append(bytes(buffer[4:end]))
             del buffer[:end]
             if end - 4 < _PACKET_BYTES_MAX:
-                packet, self._parts = b"".join(self._parts), []
+                packet = b"".join(self._parts)
+                self._parts = []
                 return packet
         return None
 
@@ -236,7 +239,8 @@ class Binlog:
 
         The payload has triples of (field, length, value), then a zero byte, and then the events without checksums.
         """
-        fields, at = {}, 0
+        fields = {}
+        at = 0
         while field := payload.body[at]:
             length, at = packed_integer(payload.body, at + 1)
             fields[field] = packed_integer(payload.body, at)[0]

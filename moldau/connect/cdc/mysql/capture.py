@@ -71,7 +71,8 @@ class Capture:
 
     def start(self, position: Position | None) -> None:
         """Connect and check the server's setup. Then resume from the stored position, or begin anew."""
-        settings, server = self._settings, self._server
+        settings = self._settings
+        server = self._server
         with server.explaining_denials():
             server.open()
             if not settings.previewing:
@@ -103,7 +104,8 @@ class Capture:
 
     def _require_capturable(self, tables: list[TableId], resumed: Position | None) -> None:
         """Raise ConfigError if the server's settings or the user's privileges do not allow capturing these tables."""
-        settings, server = self._settings, self._server
+        settings = self._settings
+        server = self._server
         require_setup(settings, server, tables)
         require_complete_binlog(server, tables, has_offset=resumed is not None)
         added = [*tables, *named_tables(settings)]
@@ -125,7 +127,8 @@ class Capture:
         now_s = time.monotonic()
         if now_s < self._server_check_due_s:
             return
-        self._server_check_due_s, tables = now_s + _SERVER_CHECK_S, []
+        self._server_check_due_s = now_s + _SERVER_CHECK_S
+        tables = []
         if now_s >= self._table_check_due_s and (self._rights.position or any(self._server.log_filters())):
             self._table_check_due_s, tables = now_s + _TABLE_CHECK_S, self._catalog.captured()
             self._read_newly_readable(tables)
@@ -134,7 +137,9 @@ class Capture:
 
     def _begin(self, tables: list[TableId], *, is_repeated: bool) -> None:
         """Begin without an offset: start a snapshot or open the binlog, as `snapshot.mode` says."""
-        settings, server, mode = self._settings, self._server, self._settings.snapshot_mode
+        settings = self._settings
+        server = self._server
+        mode = self._settings.snapshot_mode
         if mode == "recovery":
             raise ConfigError("snapshot.mode=recovery needs a stored offset; use initial or no_data")
         if settings.reads_existing_rows:
@@ -160,7 +165,8 @@ class Capture:
         if (rows := self._server.control.try_rows(f"SHOW CREATE TABLE {quoted(*table)}", *DENIED)) is None:
             logger.warning(
                 "%s writes no schema change record for %s, because its user may read only some of the columns",
-                *(self._settings.name, table),
+                self._settings.name,
+                table,
             )
             return None
         source = source_block(self._settings, table, time.time_ns() // 1000, *self._place[:2], "true")
@@ -288,7 +294,8 @@ class Capture:
 
         Return True if a snapshot's state has changed, so that the offset must be stored even without records.
         """
-        snapshot, stream = self._snapshot, self._stream
+        snapshot = self._snapshot
+        stream = self._stream
         if stream is not None:
             self._read_binlog(stream, deadline_s)
             self._check_server(stream)
@@ -300,7 +307,8 @@ class Capture:
                 return is_urgent
             if stream.has_ended:
                 stream.close()
-                self._stream, self._place = None, snapshot.place
+                self._stream = None
+                self._place = snapshot.place
                 unread = set(self._catalog.captured()).difference(snapshot.progress.done)
                 self._migrations.learn(filter(self._migrations.is_uncertain, sorted(unread)), self._place_text)
         elif snapshot is not None:
@@ -332,7 +340,8 @@ class Capture:
 
     def _read_binlog(self, stream: Stream, deadline_s: float) -> None:
         """Read binlog events until a batch is full or the time is up, and update the lag gauges."""
-        began_s, most = time.monotonic(), self._settings.batch_size
+        began_s = time.monotonic()
+        most = self._settings.batch_size
         wait_s = 0.0 if self._records else deadline_s - began_s
         if self._incremental.is_running and self._snapshot is None:
             wait_s = min(wait_s, _CHUNK_WAIT_S)
@@ -405,7 +414,9 @@ class Capture:
             position |= {"snapshot": "INITIAL", "snapshot_completed": False, _PROGRESS: pack(self._snapshot.progress)}
         if not self._records and position == self._returned:
             return None
-        records, self._records, self._returned = self._records, [], position
+        records = self._records
+        self._records = []
+        self._returned = position
         self._offset_due_s = time.monotonic() + _QUIET_OFFSET_S
         return SourceBatch(records, self._settings.partition, position)
 

@@ -150,7 +150,8 @@ class Cascades:
             "%s: a change in the database %s was logged as a statement, so the effects of views, triggers and "
             "functions are unknown. Captured tables of that database may have changed, and effects on other "
             "databases are missed. Set binlog_format=ROW for all sessions",
-            *(settings.name, table.namespace),
+            settings.name,
+            table.namespace,
         )
         if self._captured is None:
             self._captured = list(self._catalog.selected())
@@ -173,6 +174,7 @@ class Cascades:
         self._warnings.warn(
             "%s: a foreign key or a statement may have changed rows of %s without row events. Send an"
             " execute-snapshot signal, or set cascade.handling.mode=reread",
-            *(settings.name, table),
+            settings.name,
+            table,
             key=table,
         )

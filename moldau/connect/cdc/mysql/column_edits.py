@@ -29,7 +29,9 @@ def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callabl
     spellings = {name.lower(): name for name in before.columns}
     freed = {edit.old.lower() for edit in edits if edit.old and (edit.new or "").lower() != edit.old.lower()}
     dropped = {*before.dropped, *(edit.old.lower() for edit in edits if edit.old and edit.new is None)}
-    kept, added, key = dict(before.columns), {}, before.key or ()
+    kept = dict(before.columns)
+    added = {}
+    key = before.key or ()
     new_names: dict[str, str | None] = {}
     steps: dict[str, str | None] = {}
     causes = []

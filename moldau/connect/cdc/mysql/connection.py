@@ -17,7 +17,9 @@ from moldau.connect.mysql_tls import connect_with_versions
 from moldau.core.base.errors import ConfigError
 
 DENIED = (1044, 1045, 1142, 1143, 1227)
-NO_SUCH_DATABASE, NO_SUCH_TABLE, LOCK_WAIT_TIMEOUT = 1049, 1146, 1205
+NO_SUCH_DATABASE = 1049
+NO_SUCH_TABLE = 1146
+LOCK_WAIT_TIMEOUT = 1205
 SESSIONS_MAX = 8  # the maximum number of connections that one task opens
 
 _ACCESS_DENIED = (1045, 1698)

@@ -51,7 +51,8 @@ class TransactionMark(msgspec.Struct, frozen=True, array_like=True):
         Between different servers, a match of either the time or the checksum is enough. Another server may log its own
         time, or encode the change differently. An empty transaction on the other server matches too.
         """
-        same_time, same_change = self.time_us == other.time_us, self.checksum == other.checksum
+        same_time = self.time_us == other.time_us
+        same_change = self.checksum == other.checksum
         if self.server_id == other.server_id:
             return same_time and same_change
         return same_time or same_change or other.checksum is None

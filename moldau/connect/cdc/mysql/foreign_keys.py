@@ -48,7 +48,8 @@ class ForeignKeys:
 
     def _descendants(self, table: TableId) -> set[TableId]:
         """Return a table and all tables that refer to it, directly or through other tables."""
-        tables, waiting = {table}, [table]
+        tables = {table}
+        waiting = [table]
         while waiting:
             children = {key.child for key in self._by_parent.get(waiting.pop(), ())} - tables
             tables |= children
@@ -109,7 +110,10 @@ def read_foreign_keys(settings: BinlogSettings, catalog: Catalog) -> ForeignKeys
                     logger.warning(
                         "%s cannot see the foreign keys of %s, so it assumes that a change of any table in that"
                         " database may cascade to %s. For fewer snapshots, grant its user SELECT on %s",
-                        *(settings.name, key.parent, table, key.parent),
+                        settings.name,
+                        key.parent,
+                        table,
+                        key.parent,
                     )
     return ForeignKeys(keys, hidden)
 

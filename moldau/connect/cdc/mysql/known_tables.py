@@ -66,7 +66,8 @@ class KnownTables:
         if known.key is None and table in self._tables:
             known = msgspec.structs.replace(known, former_key=self._tables[table].last_key)
         if self._tables.get(table) != known:
-            self._tables[table], self._packed = known, None
+            self._tables[table] = known
+            self._packed = None
 
     @property
     def existing(self) -> list[TableId]:
@@ -83,7 +84,8 @@ class KnownTables:
 
     def note_temporary(self, table: TableId) -> None:
         if not self.may_be_temporary(table):
-            self._state.temporary, self._packed = [*self._state.temporary, table], None
+            self._state.temporary = [*self._state.temporary, table]
+            self._packed = None
 
     def may_be_temporary(self, table: TableId) -> bool:
         """Return whether a session has created a temporary table with the name of this captured table."""
@@ -100,7 +102,8 @@ class KnownTables:
 
     @ahead_until.setter
     def ahead_until(self, place: Order | None) -> None:
-        self._state.ahead_until, self._packed = place, None
+        self._state.ahead_until = place
+        self._packed = None
 
     @property
     def position(self) -> Position:

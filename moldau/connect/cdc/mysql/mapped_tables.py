@@ -59,7 +59,8 @@ class MappedTables:
 
     def map(self, event: Event, file: str) -> None:
         """Register a TABLE_MAP event's table in `by_number`. May raise Unreadable or ConfigError."""
-        number, content = event.body[:6], event.body[8:]
+        number = event.body[:6]
+        content = event.body[8:]
         # Register the table as not captured first. If the code below raises Unreadable and the settings tolerate that
         # error, the table's rows are then skipped.
         self.by_number[number] = None, None
@@ -75,7 +76,8 @@ class MappedTables:
         The first is for decoding its rows, and is None if the rows are not needed. The second is for detecting
         cascades, and is None if no known foreign key refers to the table.
         """
-        name, keys = table_id(event.body)[0], self.migrations.cascades.keys
+        name = table_id(event.body)[0]
+        keys = self.migrations.cascades.keys
         mapped = self._mapped(event, name, place)
         if not keys.referring_to(name):
             return mapped, None
@@ -92,7 +94,8 @@ class MappedTables:
     def _mapped(self, event: Event, table: TableId, place: str) -> Mapped | None:
         """Check the table of a TABLE_MAP event and build its decoders. Return None if its rows are not needed."""
         settings = self.settings
-        is_captured, is_signal = settings.captures(table), settings.is_signal_table(table)
+        is_captured = settings.captures(table)
+        is_signal = settings.is_signal_table(table)
         if not (is_captured or is_signal):
             return None
         current = self._catalog.describe(table)

@@ -123,7 +123,8 @@ class Migrations:
         """
         self._place = place
         known = self.known.get(table.id) or _UNKNOWN
-        names, message_key = [column.name for column in table.columns], self._settings.message_key
+        names = [column.name for column in table.columns]
+        message_key = self._settings.message_key
         is_ahead = self.known.ahead_until is not None
         if known.is_exact and known.key is not None and not is_ahead:
             if self._differs(known, table):
@@ -251,7 +252,9 @@ class Migrations:
             self._settings.counts["dropped_tables"] += 1
             logger.warning(
                 "%s: %s was %s. The old rows stay in its topic and in sinks until a table has this name again",
-                *(self._settings.name, table if table.name else f"each table of {table.namespace}", why),
+                self._settings.name,
+                table if table.name else f"each table of {table.namespace}",
+                why,
             )
 
     def _note_foreign_keys(self, effects: Sequence[ddl.Effect], text: str) -> None:
@@ -273,7 +276,8 @@ class Migrations:
 
     def _drop(self, effect: ddl.Dropped, gone: dict[TableId, str], why: str = "dropped") -> None:
         """Mark a dropped table as gone, and add it to `gone`. An empty table name means all tables of the database."""
-        table, settings = effect.table, self._settings
+        table = effect.table
+        settings = self._settings
         tables = [table]
         if not table.name:
             captured = filter(settings.captures, self.known.existing)
@@ -317,7 +321,8 @@ class Migrations:
 
         They must be told if they may still have rows of an earlier table with the same name.
         """
-        table, known = effect.table, self.known.get(effect.table)
+        table = effect.table
+        known = self.known.get(effect.table)
         if effect.is_conditional and known is not None and not known.is_gone:
             return False
         self._settings.history.has_other_tables = True
@@ -345,14 +350,17 @@ class Migrations:
         self, effect: ddl.Created | ddl.Truncated, causes: dict[TableId, str], context: Context
     ) -> list[SourceRecord]:
         """Return the records for a truncated or recreated table. They tell sinks that the table is empty."""
-        settings, name = self._settings, effect.table
+        settings = self._settings
+        name = effect.table
         is_truncated = isinstance(effect, ddl.Truncated)
         cause = "it was truncated" if is_truncated else "it was created again"
-        known, table = self.known.get(name) or _UNKNOWN, self._catalog.describe(name)
+        known = self.known.get(name) or _UNKNOWN
+        table = self._catalog.describe(name)
         is_later = table is not None and known.is_exact and self._differs(known, table)
         if is_later and (not is_truncated or "t" in settings.skipped_operations):
             # The catalog already shows a later version of the table. Do not put those columns into a record.
-            table, causes[name] = None, cause
+            table = None
+            causes[name] = cause
         events = CapturedTable(settings, table or Table(name, (), ())).events
         if is_truncated:
             return settings.history.truncated(events, context.source(name))

@@ -58,13 +58,16 @@ class ServerHistory:
         self._fingerprint = Fingerprint()
         self._trail: Trail | None = None
         if position is not None and _FINGERPRINT in position:
-            place, fingerprint = stored_place(position), unpack(position[_FINGERPRINT], Fingerprint)
+            place = stored_place(position)
+            fingerprint = unpack(position[_FINGERPRINT], Fingerprint)
             if fingerprint.place_checksum == _checksum(place):
-                self._place, self._fingerprint = place, fingerprint
+                self._place = place
+                self._fingerprint = fingerprint
 
     def begin(self, place: Place) -> None:
         """Discard the stored fingerprint, and take a new one at the binlog position where the connector starts over."""
-        self._place, self._trail = place, None
+        self._place = place
+        self._trail = None
         created_s = last = None
         with suppress(BinlogGone):  # Ignore the error here, because `require` reports it before the binlog is read.
             created_s, last = self._created_s(place.file), self._last_before(place)
@@ -93,7 +96,8 @@ class ServerHistory:
         Raise ConfigError instead if the server is a replica that may still reach `place`.
         """
         self._move_to(place)
-        server, last = self._server, self._fingerprint.last
+        server = self._server
+        last = self._fingerprint.last
         if place.server_id == server.id:
             self._require_no_unlogged(place)
         if not server.resumes_by_gtids(place):
@@ -125,7 +129,8 @@ class ServerHistory:
 
     def _require_no_unlogged(self, place: Place) -> None:
         """Raise HistoryLost if the server has replicated any transaction without writing it to its binlog."""
-        before, now = self._fingerprint.unlogged, self._server.unlogged_gtids()
+        before = self._fingerprint.unlogged
+        now = self._server.unlogged_gtids()
         if before is not None and now and now != before:
             raise HistoryLost(
                 place,
@@ -143,7 +148,8 @@ class ServerHistory:
             newest = next(reversed(sizes))
             is_same_series = newest.rpartition(".")[0] == place.file.rpartition(".")[0]
             return False if is_same_series and order_of(newest, 0) < place.order else None
-        created_s, last = self._fingerprint.created_s, self._fingerprint.last
+        created_s = self._fingerprint.created_s
+        last = self._fingerprint.last
         if sizes[place.file] < place.pos or (created_s is not None and created_s != self._created_s(place.file)):
             return False
         if last is None or last.server_id != self._server.id or last.file not in sizes:
@@ -160,7 +166,8 @@ class ServerHistory:
         Raise HistoryLost if the check fails. Raise ConfigError instead if the server is a replica that may still catch
         up.
         """
-        gtids, gtid = GtidSet(place.gtids or ""), last.gtid if last else None
+        gtids = GtidSet(place.gtids or "")
+        gtid = last.gtid if last else None
         if missing := gtids.missing_from(self._server.executed_gtids(), gtid):
             lost = HistoryLost(place, f"the server lacks the transaction {missing}")
             if self._server.is_replicating():

@@ -54,7 +54,9 @@ class Place(NamedTuple):
 def stored_place(position: Position) -> Place:
     """Parse a stored offset into a place in the binlog. Raise ConfigError if it is malformed."""
     try:
-        file, gtids, server_id = str(position["file"]), position.get("gtids"), position.get(_SERVER)
+        file = str(position["file"])
+        gtids = position.get("gtids")
+        server_id = position.get(_SERVER)
         pos, event, row = (int(value or 0) for value in (position["pos"], position.get("event"), position.get("row")))
         order_of(file, pos)
         if (event, row) == (1, 0):  # Debezium writes these values between transactions
@@ -124,7 +126,8 @@ class GtidSet:
         before = GtidSet(str(self))
         server, colon, number = gtid.partition(":")
         if colon:
-            ranges, at = before._intervals.pop(server, []), int(number)
+            ranges = before._intervals.pop(server, [])
+            at = int(number)
             for first, last in ranges:
                 for part in ((first, min(last, at - 1)), (max(first, at + 1), last)):
                     if part[0] <= part[1]:

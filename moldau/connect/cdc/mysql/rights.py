@@ -58,7 +58,8 @@ class Rights:
             tables: The captured tables that the catalog shows.
             added: The tables whose rows are about to be read.
         """
-        settings, server = self._settings, self._server
+        settings = self._settings
+        server = self._server
         if not settings.reads_existing_rows or server.may_read(TableId(_ABSENT, _ABSENT)):
             return
         visible = {str(table).lower() for table in tables}
@@ -74,7 +75,9 @@ class Rights:
                 if not server.may_read(TableId(database, _ABSENT)):
                     logger.warning(
                         "%s sees only the tables of %s that its user may read. To capture other tables, run: %s",
-                        *(settings.name, database, f"GRANT SELECT ON {quoted(database)}.* TO {server.account};"),
+                        settings.name,
+                        database,
+                        f"GRANT SELECT ON {quoted(database)}.* TO {server.account};",
                     )
 
     def _lacks_columns(self, table: TableId) -> bool:
@@ -84,7 +87,8 @@ class Rights:
         therefore be unknown whether they are captured. In that case, return False. The check is repeated at the table's
         first change, because the binlog has all column names.
         """
-        settings, server = self._settings, self._server
+        settings = self._settings
+        server = self._server
         if server.may_read(table):
             return False
         if settings.column_include:
@@ -97,11 +101,14 @@ class Rights:
 
     def newly_readable(self, tables: Sequence[TableId]) -> list[TableId]:
         """Record the user's current rights, and return the tables that became readable or gained readable columns."""
-        before, now = self._readable, self._current(tables)
+        before = self._readable
+        now = self._current(tables)
         self._readable, self.position = now, {} if now is None else {_READABLE: pack(now)}
         if before is None or before == now:
             return []
-        whole, parts, parts_now = set(before.tables), dict(before.parts), dict(now.parts if now else ())
+        whole = set(before.tables)
+        parts = dict(before.parts)
+        parts_now = dict(now.parts if now else ())
         return [
             table
             for table in tables

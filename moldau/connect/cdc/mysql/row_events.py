@@ -34,7 +34,8 @@ def row_images(event: Event, table: TableId, readers: Sequence[cells.Reader]) ->
         )
     op, has_extra, is_compressed = _ROWS[event.kind]
     count, at = cells.packed_integer(body, 8 + (int.from_bytes(body[8:10], "little") if has_extra else 0))
-    size, every = (count + 7) // 8, (1 << count) - 1
+    size = (count + 7) // 8
+    every = (1 << count) - 1
     for _ in range(2 if op == "u" else 1):
         if count != len(readers) or int.from_bytes(body[at : at + size], "little") & every != every:
             raise Unreadable(

@@ -25,7 +25,9 @@ _JDBC_TYPES = {
 }  # fmt: skip
 
 
-_TEXT, _NUMBER, _FLAG = optional(STRING), optional(INT32), optional(BOOLEAN)
+_TEXT = optional(STRING)
+_NUMBER = optional(INT32)
+_FLAG = optional(BOOLEAN)
 _TEXTS = Schema("array", optional=True, items=STRING)
 _COLUMN = connector_struct(
     "schema.Column",
@@ -94,7 +96,8 @@ def _table(table: Table) -> dict[str, Any]:
 
 def _column(column: Column, position: int) -> dict[str, Any]:
     """Describe a column in the format of Debezium's schema change records."""
-    length, default = column.length, column.default_text
+    length = column.length
+    default = column.default_text
     if column.members:
         length = 1 if column.type == "enum" else 2 * len(column.members) - 1
     return {

@@ -18,11 +18,25 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-_SYNTAX_ERROR, _NO_SUCH_SESSION, _NOT_OWNER = 1064, 1094, 1095
+_SYNTAX_ERROR = 1064
+_NO_SUCH_SESSION = 1094
+_NOT_OWNER = 1095
 _VARIABLES = (
-    *("binlog_format", "binlog_row_image", "binlog_row_metadata", "binlog_row_value_options", "log_bin", "gtid_mode"),
-    *("server_id", "server_uuid", "lower_case_table_names", "log_slave_updates", "log_replica_updates"),
-    *("version", "basedir", "aurora_version", "aad_auth_only"),  # these identify a managed service
+    "binlog_format",
+    "binlog_row_image",
+    "binlog_row_metadata",
+    "binlog_row_value_options",
+    "log_bin",
+    "gtid_mode",
+    "server_id",
+    "server_uuid",
+    "lower_case_table_names",
+    "log_slave_updates",
+    "log_replica_updates",
+    "version",
+    "basedir",
+    "aurora_version",
+    "aad_auth_only",  # these identify a managed service
 )
 _LOOKAHEAD_EVENTS = 5000
 

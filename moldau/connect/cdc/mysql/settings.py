@@ -32,14 +32,30 @@ class BinlogSettings(CaptureSource):
     }
     without_effect: ClassVar[Sequence[str]] = (
         *(name for name in CaptureSource.without_effect if not name.startswith("snapshot.lock")),
-        *("connect.keep.alive", "connect.keep.alive.", "use.nongraceful.disconnect", "binlog.buffer.size"),
-        *("binlog.net.read.timeout", "binlog.net.write.timeout", "min.row.count.to.stream.results"),
-        *("database.jdbc.driver", "database.protocol", "connector.adapter", "database.server.id.offset"),
-        *("inconsistent.schema.handling.mode", "resolve.create.table.like.schema", "gtid.source.filter.dml.events"),
-        *("memory.management.", "legacy.snapshot.max.threads", "statistics.metrics.enabled", "signal.emit.failure."),
-        *("custom.sanitize.pattern", "database.ssl.truststore.password", "snapshot.new.tables"),
+        "connect.keep.alive",
+        "connect.keep.alive.",
+        "use.nongraceful.disconnect",
+        "binlog.buffer.size",
+        "binlog.net.read.timeout",
+        "binlog.net.write.timeout",
+        "min.row.count.to.stream.results",
+        "database.jdbc.driver",
+        "database.protocol",
+        "connector.adapter",
+        "database.server.id.offset",
+        "inconsistent.schema.handling.mode",
+        "resolve.create.table.like.schema",
+        "gtid.source.filter.dml.events",
+        "memory.management.",
+        "legacy.snapshot.max.threads",
+        "statistics.metrics.enabled",
+        "signal.emit.failure.",
+        "custom.sanitize.pattern",
+        "database.ssl.truststore.password",
+        "snapshot.new.tables",
         # Users often copy these two from a PostgreSQL configuration. Debezium ignores them too.
-        *("database.dbname", "database.name"),
+        "database.dbname",
+        "database.name",
         # These driver parameters are not needed: text is always read as utf8mb4, and TIMESTAMP columns in UTC.
         *(
             f"{start}.{name}"
@@ -246,5 +262,6 @@ class BinlogSettings(CaptureSource):
         is not returned. It needs no snapshot, because the binlog has all its rows.
         """
         lists = [Patterns(listed) for listed in unpack(packed_lists, list[str | None])]
-        databases, names = Selection(*lists[:2]), Selection(*lists[2:])
+        databases = Selection(*lists[:2])
+        names = Selection(*lists[2:])
         return [table for table in tables if not (databases.match(table.namespace) and names.match(str(table)))]

@@ -53,7 +53,8 @@ def variable_steps(variables: Mapping[str, str]) -> list[str]:
     wrong = {name: value for name, value in _NEEDED.items() if variables[name] != value}
     if variables.get("binlog_row_value_options"):
         wrong["binlog_row_value_options"] = ""
-    has_binlog, service = variables["log_bin"] == "ON", _service(variables)
+    has_binlog = variables["log_bin"] == "ON"
+    service = _service(variables)
     if has_binlog and not wrong:
         return []
     lines = ", ".join(f"{name}={value}" for name, value in wrong.items())

@@ -83,7 +83,9 @@ class Stream:
     snapshot: Snapshot | None = None
 
     def __post_init__(self) -> None:
-        settings, server, place = self.settings, self.server, self.place
+        settings = self.settings
+        server = self.server
+        place = self.place
         self._catalog = Catalog(settings, server)
         self._charsets = Charsets(server)
         self.binlog = Binlog(settings, server, place)
@@ -195,7 +197,8 @@ class Stream:
         # If the previous transaction is still open, the server crashed while logging it and has rolled it back.
         if self._transaction is not None:
             self._roll_back(self._transaction, "")
-        resumed, self._resumed = self._resumed, None
+        resumed = self._resumed
+        self._resumed = None
         if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self.server.id):
             # The offset's event and row counts do not apply to another server, which may commit in another order or
             # group the rows into different events.
@@ -222,7 +225,8 @@ class Stream:
 
     def _commit(self, event: Event) -> None:
         """End the current transaction: make its records ready to send, and advance the position and the GTID set."""
-        transaction, self._transaction = self._transaction, None
+        transaction = self._transaction
+        self._transaction = None
         if transaction is None:
             return
         if self._metadata is not None and transaction.has_changes:
@@ -264,7 +268,9 @@ class Stream:
         statement = Statement("BEGIN") if query.text == "BEGIN" else self._parsed(query)
         kind = statement.kind
         if kind in ("BEGIN", "START") or (kind, statement.rest) == ("XA", "START"):
-            transaction.is_begun, transaction.is_xa, transaction.thread = True, kind == "XA", query.thread
+            transaction.is_begun = True
+            transaction.is_xa = kind == "XA"
+            transaction.thread = query.thread
             return
         self._handle(lambda _: self._on_statement(transaction, event, statement, query.text), event)
         if not transaction.is_begun or kind == "COMMIT" or (kind, statement.rest) == ("ROLLBACK", ""):
@@ -276,7 +282,9 @@ class Stream:
 
     def _on_statement(self, transaction: Transaction, event: Event, statement: Statement, text: str) -> None:
         """Handle a logged statement: a savepoint, a rollback, a change without row events, a GRANT, or DDL."""
-        settings, kind, named = self.settings, statement.kind, statement.tables
+        settings = self.settings
+        kind = statement.kind
+        named = statement.tables
         tables = [t for t in named if (settings.captures(t) if t.name else settings.captures_database(t.namespace))]
         if kind == "SAVEPOINT":
             transaction.set_savepoint(statement.rest)
@@ -305,7 +313,8 @@ class Stream:
             if settings.schema_changes and kind != "TRUNCATE":
                 transaction.add([self._schema_change(transaction, event, kind, table, text) for table in tables])
             if not transaction.is_written():
-                place, source = f"{self.binlog.file}:{event.start}", partial(self._source, transaction, event)
+                place = f"{self.binlog.file}:{event.start}"
+                source = partial(self._source, transaction, event)
                 context = Context(place, source, self._is_unread, bool(event.flags & _THREAD_SPECIFIC))
                 transaction.add(self.migrations.apply(statement.effects, text, context))
                 transaction.has_migration = True
@@ -347,7 +356,8 @@ class Stream:
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
         """Return the `source` block for the records of an event."""
         logged: dict[str, Any] = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
-        time_us, file = _time_us(transaction, event), self.binlog.file
+        time_us = _time_us(transaction, event)
+        file = self.binlog.file
         return source_block(self.settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
 
     def _on_table_map(self, event: Event) -> None:
@@ -377,7 +387,8 @@ class Stream:
                 "xa.handling.mode=prepared to write such rows at once, as Debezium does. A rollback will not undo them"
             )
         try:
-            op, images = OPERATIONS[event.kind], row_images(event, table.id, mapped.readers)
+            op = OPERATIONS[event.kind]
+            images = row_images(event, table.id, mapped.readers)
         except Unreadable as error:
             raise self._unreadable_change([table.id], str(error)) from None
         if parent is not None:
@@ -427,8 +438,10 @@ class Stream:
         self, transaction: Transaction, event: Event, mapped: Mapped, op: str, images: list[list[Any]]
     ) -> None:
         """Add a record for each row of an event to the transaction. Skip rows that a snapshot has yet to read."""
-        captured, is_read = mapped.captured, mapped.is_read
-        events, values = captured.events, captured.values
+        captured = mapped.captured
+        is_read = mapped.is_read
+        events = captured.events
+        values = captured.values
         source = self._source(transaction, event, captured.table.id)
         nothing: list[Any] = [None] * len(images)
         pairs = {"c": (nothing, images), "d": (images, nothing), "u": (images[::2], images[1::2])}[op]

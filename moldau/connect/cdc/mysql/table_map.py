@@ -38,14 +38,34 @@ from moldau.connect.cdc.names import TableId
 _INTEGERS = {1: ("tinyint", 1), 2: ("smallint", 2), 9: ("mediumint", 3), 3: ("int", 4), 8: ("bigint", 8)}
 _FLOATS = {4: ("float", "f"), 5: ("double", "d")}
 _TIMES = {17: ("timestamp", cells.timestamp), 18: ("datetime", cells.datetime), 19: ("time", cells.time)}
-_DATE, _YEAR, _VARCHAR, _BIT, _COMPRESSED_BLOB, _COMPRESSED_VARCHAR = 10, 13, 15, 16, 140, 141
-_VECTOR, _JSON, _DECIMAL, _ENUM, _SET, _BLOB, _STRING, _GEOMETRY = 242, 245, 246, 247, 248, 252, 254, 255
+_DATE = 10
+_YEAR = 13
+_VARCHAR = 15
+_BIT = 16
+_COMPRESSED_BLOB = 140
+_COMPRESSED_VARCHAR = 141
+_VECTOR = 242
+_JSON = 245
+_DECIMAL = 246
+_ENUM = 247
+_SET = 248
+_BLOB = 252
+_STRING = 254
+_GEOMETRY = 255
 _OLD_TIMES = (7, 11, 12)
 _PARAMETER_BYTES = {
     **dict.fromkeys((*_FLOATS, *_TIMES, _VECTOR, _JSON, _BLOB, _COMPRESSED_BLOB, _GEOMETRY), 1),
     **dict.fromkeys((_VARCHAR, _COMPRESSED_VARCHAR, _BIT, _DECIMAL, _STRING), 2),
 }
-_SIGNS, _CHARSETS, _NAMES, _SETS, _ENUMS, _SHAPES, _KEY, _PREFIX_KEY, _MEMBER_CHARSETS = 1, 2, 4, 5, 6, 7, 8, 9, 10
+_SIGNS = 1
+_CHARSETS = 2
+_NAMES = 4
+_SETS = 5
+_ENUMS = 6
+_SHAPES = 7
+_KEY = 8
+_PREFIX_KEY = 9
+_MEMBER_CHARSETS = 10
 
 
 def table_id(body: bytes) -> tuple[TableId, int]:
@@ -94,7 +114,8 @@ class TableMap:
         names = [name.decode() for name in _read_all(_counted, tags[_NAMES])]
         known = {column.name: column for column in current.columns} if current else {}
         declared = _declared_types(names, current, earlier) if is_mariadb else {}
-        columns, at = [], 0
+        columns = []
+        at = 0
         self.readers: list[Reader] = []
         for index, (name, kind) in enumerate(zip(names, types, strict=True)):
             size = _PARAMETER_BYTES.get(kind, 0)
@@ -127,7 +148,8 @@ class TableMap:
     def _column(self, kind: int, parameters: bytes, declared: str | None) -> tuple[dict[str, Any], Reader]:
         """Return the attributes and the value decoder of the next column, given its binlog type code."""
         if kind in _INTEGERS:
-            (name, size), unsigned = _INTEGERS[kind], next(self._signs)
+            name, size = _INTEGERS[kind]
+            unsigned = next(self._signs)
             return {"type": name, "unsigned": unsigned}, cells.integer(size, unsigned=unsigned)
         if kind in _FLOATS:
             return {"type": _FLOATS[kind][0], "unsigned": next(self._signs)}, cells.fixed(_FLOATS[kind][1])
@@ -174,7 +196,8 @@ class TableMap:
     def _string(self, kind: int, parameters: bytes, declared: str | None) -> tuple[dict[str, Any], Reader]:
         """Return the attributes and the value decoder of a text or binary column."""
         charset = next(self._text_charsets)
-        is_binary, is_compressed = charset == "binary", kind in (_COMPRESSED_VARCHAR, _COMPRESSED_BLOB)
+        is_binary = charset == "binary"
+        is_compressed = kind in (_COMPRESSED_VARCHAR, _COMPRESSED_BLOB)
         names = BINARIES if is_binary else TEXTS
         decode: Callable[[bytes], Any] = bytes if is_binary else self._charsets.decoder(charset)
         facts: dict[str, Any] = {"charset": None if is_binary else charset}

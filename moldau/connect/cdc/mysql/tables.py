@@ -105,7 +105,8 @@ class CapturedTable:
 
         The row also remembers the original value as text, for the header `moldau.texts`.
         """
-        text, row[at] = cell_text(self.table.columns[at], row[at]), value
+        text = cell_text(self.table.columns[at], row[at])
+        row[at] = value
         if text is None:
             return row
         if at in self._unwarned_keys:
@@ -113,7 +114,10 @@ class CapturedTable:
             logger.warning(
                 "%s: the record key cannot hold the value %s of %s.%s, so this row may overwrite another row in a "
                 "sink. Correct such values, or choose other columns with message.key.columns",
-                *(self._settings.name, text, self.table.id, self.table.columns[at].name),
+                self._settings.name,
+                text,
+                self.table.id,
+                self.table.columns[at].name,
             )
         return InexactRow(row, {**row.texts, at: text} if isinstance(row, InexactRow) else {at: text})
 

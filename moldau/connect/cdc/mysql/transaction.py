@@ -50,7 +50,9 @@ class Transaction:
 
     def release(self) -> list[SourceRecord]:
         """Remove and return the held records, which are now ready to be sent."""
-        records, self.held, self.held_bytes = self.held, [], 0
+        records = self.held
+        self.held = []
+        self.held_bytes = 0
         self.released += len(records)
         return records
 

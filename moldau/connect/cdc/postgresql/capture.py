@@ -84,7 +84,8 @@ class Capture:
         if self._streams and place is not None:
             has_publication = self._publication.exists()
             if not self._history.can_resume(place, position or {}, has_publication=has_publication):
-                place, self._pending = None, []
+                place = None
+                self._pending = []
         self._context = TableContext(self._connection, settings, None if place is None else position)
         self._watch = self._context.watch
         settings.history.load(position, lambda: self._captured)
@@ -117,7 +118,8 @@ class Capture:
         for table in self._captured if has_started_before else ():
             settings.history.lose_past(table)
         if slot is not None and not reads_rows:
-            reader, lsn = None, slot.confirmed
+            reader = None
+            lsn = slot.confirmed
             self._watch.cover(self._captured)
         else:
             # Record the catalog state before opening the snapshot, so that a migration in between is detected.
@@ -165,7 +167,8 @@ class Capture:
 
     def _note_tables(self, has_new_lists: bool) -> None:
         """Queue snapshots of the tables that were not captured before."""
-        settings, incremental = self._settings, self._decoder.incremental
+        settings = self._settings
+        incremental = self._decoder.incremental
         added = [table for table in incremental.newly_captured(self._captured) if not self._watch.knows(table)]
         # With a publication FOR ALL TABLES, a newly created table needs no snapshot, because the stream has all its
         # rows. A renamed table still needs a snapshot.
@@ -220,14 +223,16 @@ class Capture:
         If the captured tables have no changes, empty batches are returned at intervals, so that the stored offset still
         advances.
         """
-        settings, deadline = self._settings, time.monotonic() + wait_s
+        settings = self._settings
+        deadline = time.monotonic() + wait_s
         if self._has_ended:
             return None
         while True:
             records = self._step(max(0.0, deadline - time.monotonic()))
             if carriers := self._decoder.incremental.complete(records, is_suspended=bool(self._pending)):
                 # Use `new_batch`, because the worker would encode the records of a plain list a second time.
-                rows, records = records, self._context.new_batch()
+                rows = records
+                records = self._context.new_batch()
                 records += [*rows, *self._context.finished(carriers)]
             self._queue_blocking()
             now = time.monotonic()
@@ -238,7 +243,8 @@ class Capture:
             if must_return or awaits_end or now >= self._quiet_commit_due_s:
                 position = self._position()
                 if must_return or position != self._returned:
-                    self._returned, self._quiet_commit_due_s = position, now + _QUIET_COMMIT_S
+                    self._returned = position
+                    self._quiet_commit_due_s = now + _QUIET_COMMIT_S
                     return SourceBatch(records, settings.partition, position)
             if now >= deadline:
                 return None
@@ -385,13 +391,15 @@ class Capture:
 
     def close_snapshot(self) -> None:
         """End the snapshot's transaction to release its locks. If rows remain, the next poll opens a new snapshot."""
-        snapshot, self._decoder.snapshot = self._decoder.snapshot, None
+        snapshot = self._decoder.snapshot
+        self._decoder.snapshot = None
         if snapshot is not None:
             self._close_stream()
             snapshot.close()
 
     def _close_stream(self) -> None:
-        stream, self._stream = self._stream, None
+        stream = self._stream
+        self._stream = None
         if stream is not None:
             stream.close()
 
@@ -410,7 +418,8 @@ class Capture:
     def _housekeeping(self) -> list[SourceRecord]:
         """Handle signals, catalog checks, heartbeats and the incremental snapshot, and return their records."""
         assert self._signal_topic is not None
-        decoder, settings = self._decoder, self._settings
+        decoder = self._decoder
+        settings = self._settings
         decoder.signals += self._signal_topic.poll()
         records = []
         self._has_read_chunk = False

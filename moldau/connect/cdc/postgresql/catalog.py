@@ -204,11 +204,13 @@ def read_table(
     if row is None:
         return None
     oid, identity, is_partitioned = row
-    earlier, facts = None, read_facts(connection, oid)
+    earlier = None
+    facts = read_facts(connection, oid)
     # Repeat until the definition is stable. A column that is renamed between the queries would appear unpublished.
     while facts != earlier:
         published, row_filter = connection.execute(_PUBLISHED_PART, [publication, *table]).fetchone() or (None, None)
-        earlier, facts = facts, read_facts(connection, oid)
+        earlier = facts
+        facts = read_facts(connection, oid)
     logged = {name for name, column in facts.columns.items() if not column.is_generated}
     if published is None:
         sent = logged

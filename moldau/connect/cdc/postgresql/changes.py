@@ -67,7 +67,8 @@ class ChangeDecoder:
         self._context = context
         self._settings = settings = context.settings
         self._skipped = frozenset(settings.skipped_operations)
-        self._skips_unchanged, self._tombstones = settings.skips_unchanged, settings.tombstones
+        self._skips_unchanged = settings.skips_unchanged
+        self._tombstones = settings.tombstones
         self._streamed: deque[int] = deque(maxlen=_RECENT_TRANSACTIONS)
         self.chunks = PostgresChunks(context, self._streamed)
         self.incremental = IncrementalSnapshot(settings, self.chunks, position)
@@ -124,7 +125,8 @@ class ChangeDecoder:
         records = self._context.new_batch()
         if self._context.converters:
             self._endings = {kind: ending(op.encode()) for kind, op in _OPS.items()}
-        index, count = 0, len(messages)
+        index = 0
+        count = len(messages)
         while index < count:
             data = messages[index]
             kind = data[KIND_AT] if data[0] == DATA else None
@@ -174,7 +176,8 @@ class ChangeDecoder:
             return begin
         if table.id == self.incremental.watched or _OPS[kind] in self._skipped or not table.allows_runs:
             return begin
-        last, headers = self._endings[kind], table.events.headers.rows
+        last = self._endings[kind]
+        headers = table.events.headers.rows
         end = table.encoder.run(messages, begin, records.append, self._source_parts, last, headers)
         if end > begin:
             self._live.changes += end - begin
@@ -209,7 +212,8 @@ class ChangeDecoder:
 
     def _is_repeated(self, lsn: int) -> bool:
         """Count a change of the current transaction, and return whether it is in the topics already."""
-        live, resumed = self._live, self._resumed
+        live = self._live
+        resumed = self._resumed
         live.changes += 1
         live.change_lsn = lsn
         if (transactions := self._context.transactions) is not None:
@@ -231,9 +235,14 @@ class ChangeDecoder:
         Return its transaction metadata record, if that is enabled and was not sent before.
         """
         lsn, commit, time_us, xid = pgoutput.read_begin(data)
-        live, resumed, context = self._live, self._resumed, self._context
-        live.commit, live.changes, live.change_lsn = commit, 0, lsn
-        live.xid, live.time_us = xid, time_us + pgoutput.EPOCH_US
+        live = self._live
+        resumed = self._resumed
+        context = self._context
+        live.commit = commit
+        live.changes = 0
+        live.change_lsn = lsn
+        live.xid = xid
+        live.time_us = time_us + pgoutput.EPOCH_US
         live.last = commit, xid, live.time_us
         self._streamed.append(xid)
         self._origin = None
@@ -255,7 +264,8 @@ class ChangeDecoder:
 
         Return its transaction metadata record, if that is enabled and was not sent before.
         """
-        live, transactions = self._live, self._context.transactions
+        live = self._live
+        transactions = self._context.transactions
         (end,) = pgoutput.read_commit(data)
         if self._deferrable.tables:
             self._deferrable.commit()
@@ -287,7 +297,8 @@ class ChangeDecoder:
         If a partition is published under its parent's name, the server sends a RELATION message for the parent and then
         one for the partition. The changes name only the parent.
         """
-        self._described[relation.oid], self._tables[relation.oid] = relation, None
+        self._described[relation.oid] = relation
+        self._tables[relation.oid] = None
         self._last_described = relation.oid
 
     def _prepare(self, oid: int, lsn: int, *, is_repeated: bool, partition: int) -> None:
@@ -296,8 +307,11 @@ class ChangeDecoder:
         Call this at the first change after that message. `partition` is the oid of the table or partition that has the
         changed row.
         """
-        settings, context, relation = self._settings, self._context, self._described.pop(oid)
-        is_signal_table, is_captured = settings.is_signal_table(relation.table), settings.captures(relation.table)
+        settings = self._settings
+        context = self._context
+        relation = self._described.pop(oid)
+        is_signal_table = settings.is_signal_table(relation.table)
+        is_captured = settings.captures(relation.table)
         self._generated.pop(oid, None)
         context.watch.named(relation)
         if is_captured:
@@ -319,7 +333,8 @@ class ChangeDecoder:
 
     def _prepare_generated(self, table: CapturedTable) -> None:
         """Set up the fetching of generated columns that the stream does not send. Warn of columns that are left out."""
-        settings, context = self._settings, self._context
+        settings = self._settings
+        context = self._context
         needed = context.watch.generated(table.id) if table.row_key else ()
         if columns := [column for column in table.facts.unsent if column.name in needed]:
             self._generated[table.relation.oid] = GeneratedColumns(context, table, columns)
@@ -342,7 +357,8 @@ class ChangeDecoder:
         """Make the decoder check a table's columns again at the table's next change."""
         for oid, streamed in self._tables.items():
             if streamed is not None and streamed.id == table:
-                self._described[oid], self._tables[oid] = streamed.relation, None
+                self._described[oid] = streamed.relation
+                self._tables[oid] = None
 
     def _source(self, table: TableId, lsn: int) -> dict[str, object]:
         """Return the `source` field of a change event in the current transaction."""
@@ -360,7 +376,8 @@ class ChangeDecoder:
         lsn, oid = read_change(data)
         is_repeated = self._is_repeated(lsn)
         if oid in self._described:
-            partition, self._last_described = self._last_described or oid, 0
+            partition = self._last_described or oid
+            self._last_described = 0
             self._prepare(oid, lsn, is_repeated=is_repeated, partition=partition)
         table = self._tables[oid]
         # Return early for a change that is already in the topics. With transaction metadata or a deferrable key, every
@@ -373,7 +390,8 @@ class ChangeDecoder:
         new: RawRow | None = row
         is_partial = tuple_kind == pgoutput.OLD_KEY
         if tuple_kind != pgoutput.NEW_ROW:
-            old, new = row, table.read_tuple(data, end)[0] if kind == UPDATE else None
+            old = row
+            new = table.read_tuple(data, end)[0] if kind == UPDATE else None
         if table is self._signal_table:
             if kind == INSERT and not is_repeated:
                 self._signal(row)
@@ -391,11 +409,14 @@ class ChangeDecoder:
             if was_unread and is_unread:
                 return []
             if was_unread and new is not None:
-                kind, old = INSERT, None
+                kind = INSERT
+                old = None
                 table.fetch_unchanged(new, self._live.xid or 0, moves=True)
             elif is_unread:
-                kind, new = DELETE, None
-        generated, values = self._generated.get(oid), None
+                kind = DELETE
+                new = None
+        generated = self._generated.get(oid)
+        values = None
         if generated is not None and new is not None:
             if generated not in self._fetched:
                 self._fetched.append(generated)
@@ -409,9 +430,11 @@ class ChangeDecoder:
         if table.has_deferrable_key and not self._deferrable.follow(table, old, new):
             if new is None:
                 return []
-            kind, old = INSERT, None
+            kind = INSERT
+            old = None
         if generated is not None and values is not None:
-            table, (old, new) = generated.table, generated.widened(old, new, values)
+            table = generated.table
+            old, new = generated.widened(old, new, values)
         records = self._encoded(table, kind, old, new, lsn)
         if records is None:
             records = self._context.finished(self._plain(table, kind, old, new, lsn))
@@ -430,11 +453,22 @@ class ChangeDecoder:
         number = b"%d" % lsn
         try:
             key = encoder.key(new or old or [])
-            value = b"".join((
-                encoder.head, b"null" if old is None else encoder.old(old),
-                b',"after":', b"null" if new is None else encoder.new(new),
-                first, number, second, encoder.names, third, number, self._endings[kind], encoder.end,
-            ))  # fmt: skip
+            value = b"".join(
+                (
+                    encoder.head,
+                    b"null" if old is None else encoder.old(old),
+                    b',"after":',
+                    b"null" if new is None else encoder.new(new),
+                    first,
+                    number,
+                    second,
+                    encoder.names,
+                    third,
+                    number,
+                    self._endings[kind],
+                    encoder.end,
+                )
+            )
         except DECLINED:
             return None
         events = table.events
@@ -492,7 +526,8 @@ class ChangeDecoder:
         Otherwise the incremental snapshot would send an outdated value. If the chunk's columns differ from the
         change's, the whole chunk is discarded.
         """
-        places, chunk_table = table.places(self.chunks.identity), self.chunks.table
+        places = table.places(self.chunks.identity)
+        chunk_table = self.chunks.table
         if places is None or chunk_table is None or chunk_table.names != table.names:
             self.incremental.discard_chunk()
             return
@@ -516,7 +551,8 @@ class ChangeDecoder:
 
     def _truncate(self, lsn: int, oids: Sequence[int]) -> list[SourceRecord]:
         """Handle a TRUNCATE message, and return the records for the captured tables that it names."""
-        is_repeated, records = self._is_repeated(lsn), []
+        is_repeated = self._is_repeated(lsn)
+        records = []
         self._last_described = 0
         for oid in oids:
             if oid in self._described:
@@ -539,9 +575,11 @@ class ChangeDecoder:
 
     def _message(self, message: pgoutput.LogicalMessage) -> list[SourceRecord]:
         """Return the record for a logical message, or nothing if the message is excluded or already in its topic."""
-        settings, now_us = self._settings, time.time_ns() // 1000
+        settings = self._settings
+        now_us = time.time_ns() // 1000
         is_captured = message.prefix != WATERMARK and settings.messages.match(message.prefix)
-        transactions, block = self._context.transactions, None
+        transactions = self._context.transactions
+        block = None
         if message.is_transactional:
             is_repeated = self._is_repeated(message.lsn)
             if is_captured and transactions is not None:

@@ -43,7 +43,8 @@ class PostgresChunks:
 
     def _read_table(self, table: TableId) -> StoredTable:
         """Read a table's definition from the catalog. Raise CannotScan if the table does not exist."""
-        publication, generated = self._context.settings.publication, self._context.watch.generated(table)
+        publication = self._context.settings.publication
+        generated = self._context.watch.generated(table)
         if (stored := read_table(self._connection, table, publication, with_generated=generated)) is None:
             raise CannotScan("it does not exist")
         return stored

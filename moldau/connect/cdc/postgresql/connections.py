@@ -104,7 +104,8 @@ class Connections:
 
         Except on a replication connection, also run the user's initial statements and extend the search path.
         """
-        settings, version = self._settings, connection.info.server_version
+        settings = self._settings
+        version = connection.info.server_version
         connection.execute("".join(f"SET {name} = 0;" for name, since in _TIME_LIMITS.items() if version >= since))
         if replication:
             connection.execute(_SENDER_LIMIT)

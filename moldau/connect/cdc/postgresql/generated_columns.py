@@ -64,7 +64,8 @@ class GeneratedColumns:
 
         If the values are temporarily unavailable, request a snapshot of the table.
         """
-        context, table = self._context, self._streamed
+        context = self._context
+        table = self._streamed
         keys, xids = self._changed_keys(messages, xid)
         hidden = filter(Visibility.read(context.connection).hides, xids)
         if not all(await_visible(context.connection, xid) for xid in hidden):
@@ -87,7 +88,9 @@ class GeneratedColumns:
 
         Stop at the table's next RELATION message, because its columns may change there.
         """
-        table, keys, xids = self._streamed, set(), [xid]
+        table = self._streamed
+        keys = set()
+        xids = [xid]
         for data in messages:
             kind = data[KIND_AT] if data[0] == DATA else None
             if kind == pgoutput.BEGIN:
@@ -102,9 +105,11 @@ class GeneratedColumns:
 
     def _read(self, keys: Sequence[Key]) -> dict[Key, list[RawRow]]:
         """Select the input columns and generated columns of the rows with these keys, and return them by key."""
-        connection, table = self._context.connection, self._streamed
+        connection = self._context.connection
+        table = self._streamed
         columns = table.present_names([*table.row_key, *self._inputs]) + sql.SQL(", ") + identifiers(self._names)
-        rows, width = defaultdict(list), len(table.row_key)
+        rows = defaultdict(list)
+        width = len(table.row_key)
         with connection.transaction():
             connection.execute("SET LOCAL lock_timeout = '2s'")
             for query in table.lookups(columns, table.row_key, keys):

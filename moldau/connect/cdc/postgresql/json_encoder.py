@@ -114,7 +114,9 @@ class _RowSource:
         self._places = [field.at for field in fields]
         parts = []
         for index, field in enumerate(fields):
-            kind, variable, v = types[field.at], f"{label}{field.at}", f"v{field.at}"
+            kind = types[field.at]
+            variable = f"{label}{field.at}"
+            v = f"v{field.at}"
             absent = field.stand_in if field.mask is None else field.mask(field.stand_in)
             self.globals |= {
                 f"parse_{variable}": kind.parse,
@@ -166,7 +168,8 @@ class TableEncoder:
         converters: tuple[JsonConverter, JsonConverter],
     ) -> None:
         keys, values = converters
-        self._events, self._width = events, width
+        self._events = events
+        self._width = width
         self._key = events.key_schema and _RowSource(
             "key", events.key_fields, types, keys, keys.frame(events.key_schema)
         )
@@ -196,7 +199,8 @@ class TableEncoder:
         The function appends a record for each message, starting at the index given as `begin`. It stops at the first
         message that it cannot encode, and returns that message's index.
         """
-        key, new = self._key, self._new
+        key = self._key
+        new = self._new
         # There is no check for UNCHANGED, the placeholder for a large value that an update omits. It occurs only in
         # columns of variable length, and the code that encodes those columns raises an exception for it.
         statements = [*tuple_statements(self._width), *new.statements, *(key.statements if key else ())]
@@ -214,7 +218,9 @@ def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callabl
 
     The function raises ValueError for a value that needs the slow path.
     """
-    mask, payload, exact_prefix = field.mask, converter.payload, kind.exact_prefix
+    mask = field.mask
+    payload = converter.payload
+    exact_prefix = kind.exact_prefix
 
     def parse(text: bytes) -> Any:
         if text is UNCHANGED:

@@ -33,7 +33,8 @@ class LockWatch:
         """
         if not self._interval_s or time.monotonic() < self._due_s:
             return False
-        before, self._waiting = self._waiting, {pid for (pid,) in self._connection.execute(_WAITING, [self._reader])}
+        before = self._waiting
+        self._waiting = {pid for (pid,) in self._connection.execute(_WAITING, [self._reader])}
         self._due_s = time.monotonic() + self._interval_s
         if before.isdisjoint(self._waiting):
             return False

@@ -99,13 +99,16 @@ class History:
         it does not, raise StoredStop or ConfigError. This method may modify `place`, the position at which the stream
         starts.
         """
-        settings, log = self._settings, self._identify()
+        settings = self._settings
+        log = self._identify()
         slot = find_slot(self._connection, settings)
         evidence = self._stored_evidence(place, position, log)
-        why, is_stored = _why_diverged(log, evidence, place), True
+        why = _why_diverged(log, evidence, place)
+        is_stored = True
         if why is None and (lost := why_lost(slot, _reached(place), is_ours=place.is_ours)):
             # Do not store this error, so that each start checks again. Some failover tools restore the slot later.
-            why, is_stored = f"replication slot {settings.slot} {lost}", False
+            why = f"replication slot {settings.slot} {lost}"
+            is_stored = False
         if why is None and not has_publication:
             why = f"publication {settings.publication} does not exist, and a new one would not apply to earlier changes"
         if why is None:
@@ -141,14 +144,17 @@ class History:
             fresh.system = stored.system
         # The publication has changed. The new publication may not include the stored last transaction.
         elif stored.publication != fresh.publication:
-            fresh.system, fresh.timeline, fresh.mark = stored.system, stored.timeline, stored.mark
+            fresh.system = stored.system
+            fresh.timeline = stored.timeline
+            fresh.mark = stored.mark
         else:
             return stored
         return fresh
 
     def _why_rewritten(self, slot: Slot, evidence: Evidence, place: StreamPlace) -> str | None:
         """Read the log again from the slot's position. Return how it differs from what was captured, or None."""
-        mark, last = evidence.mark, evidence.last
+        mark = evidence.mark
+        last = evidence.last
         if mark is not None and mark.start >= slot.confirmed and not self._has_mark(mark):
             return f"the log lacks the point {format_lsn(mark.end)} at which rows were last read: {_RESTORED}"
         expected = last if last is not None and last[0] >= slot.confirmed else None
@@ -238,7 +244,8 @@ class History:
         Raise ConnectionError if the server was replaced since the task started, and ConfigError if the slot no longer
         has the needed changes.
         """
-        settings, evidence = self._settings, self._evidence
+        settings = self._settings
+        evidence = self._evidence
         assert evidence is not None
         replication = self._connections.open(replication=True)
         log = identify(replication)

@@ -106,9 +106,12 @@ def from_position(position: Position | None) -> tuple[StreamPlace | None, list[P
             raise ConfigError(f"{name} in the stored offset is not a number; correct or reset the connector's offsets")
         return value
 
-    last, xid, time_us = number("lsn_proc") or number("lsn"), number("txId") or None, number("ts_usec")
+    last = number("lsn_proc") or number("lsn")
+    xid = number("txId") or None
+    time_us = number("ts_usec")
     if "moldau_lists" in position:
-        commit, changes = number("moldau_commit"), number("moldau_changes")
+        commit = number("moldau_commit")
+        changes = number("moldau_changes")
         return StreamPlace(number("lsn_commit"), commit, changes, last, xid, time_us), pending
     is_snapshot = position.get("snapshot") in (True, "true", "INITIAL")
     if is_snapshot and not pending and not (position.get("snapshot_completed") or position.get("last_snapshot_record")):

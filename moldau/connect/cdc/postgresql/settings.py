@@ -28,10 +28,18 @@ class PostgresSettings(CaptureSource):
     }
     without_effect = (
         *CaptureSource.without_effect,
-        *("slot.max.retries", "slot.retry.delay.ms", "schema.refresh.mode", "snapshot.isolation.mode"),
-        *("lsn.flush.timeout.ms", "lsn.flush.timeout.action", "database.query.timeout.ms"),
+        "slot.max.retries",
+        "slot.retry.delay.ms",
+        "schema.refresh.mode",
+        "snapshot.isolation.mode",
+        "lsn.flush.timeout.ms",
+        "lsn.flush.timeout.action",
+        "database.query.timeout.ms",
         # Settings for MySQL. Debezium ignores them for PostgreSQL, and many configurations have them.
-        *("include.schema.changes", "database.server.id", "database.include.list", "database.whitelist"),
+        "include.schema.changes",
+        "database.server.id",
+        "database.include.list",
+        "database.whitelist",
         "database.allowPublicKeyRetrieval",
     )
     fixed: ClassVar[Mapping[str, list[str]]] = {

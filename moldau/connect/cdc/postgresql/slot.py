@@ -143,7 +143,8 @@ class SlotMonitor:
 
     def _run(self) -> None:
         """Send a status update and measure the slot's lag at regular intervals, until the monitor is stopped."""
-        settings, connection = self._settings, None
+        settings = self._settings
+        connection = None
         while True:
             try:
                 if (stream := self._stream()) is not None:

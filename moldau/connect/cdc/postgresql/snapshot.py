@@ -119,7 +119,8 @@ class Snapshot:
         order = RowOrder.resumed(stored, pending.cursor) if stored and pending.cursor else None
         if order is None:
             logger.warning("%s reads %s again: its key has changed", self._settings.name, pending.table)
-            pending.cursor, pending.is_new = None, False
+            pending.cursor = None
+            pending.is_new = False
         return order
 
     def will_read(self, table: CapturedTable, row: RawRow | None) -> bool:
@@ -229,7 +230,8 @@ class Snapshot:
                 continue
             records = self._begin(pending, stored, table, source)
             records += self._records(stored, table, rows[:end], is_start, None)
-            pending.cursor, is_start = order.cursor(order.place(rows[end - 1], places)), False
+            pending.cursor = order.cursor(order.place(rows[end - 1], places))
+            is_start = False
             del rows[:end]
             yield records
         last = "last_in_data_collection" if rows and any(map(self._has_rows, self._pending[1:])) else "last"
@@ -252,7 +254,8 @@ class Snapshot:
         self, pending: PendingTable, stored: StoredTable, table: CapturedTable, source: Source
     ) -> list[SourceRecord]:
         """Return a new batch for a table's rows. The first batch starts with the records that must precede all rows."""
-        settings, records = self._settings, self._context.new_batch()
+        settings = self._settings
+        records = self._context.new_batch()
         self._context.watch.read(stored, self.lsn)
         if pending.cursor is None:
             is_new = pending.is_new and not self._starts_again

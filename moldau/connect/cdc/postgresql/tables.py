@@ -183,7 +183,8 @@ class CapturedTable:
 
     def _build(self) -> None:
         """Build the table's record builder and JSON encoder from the current column schemas."""
-        converters, transactions = self._context.converters, self._context.transactions
+        converters = self._context.converters
+        transactions = self._context.transactions
         if omitted := [column.name for column in self._columns if column.schema is None and column.name in self._key]:
             raise ConfigError(
                 f"the key column {self.id}.{omitted[0]} has a type that Debezium's records lack; "
@@ -323,7 +324,8 @@ class CapturedTable:
 
     def present_names(self, places: Iterable[int]) -> sql.Composed:
         """Return the current names of the columns at these indexes, as a SQL list."""
-        columns, names = self.facts.columns, (self.names[at] for at in places)
+        columns = self.facts.columns
+        names = (self.names[at] for at in places)
         return identifiers(columns[name].name if name in columns else name for name in names)
 
     def read_records(self, rows: Sequence[RawRow], of: Provenance, lsn: int | None) -> list[SourceRecord]:
@@ -331,9 +333,14 @@ class CapturedTable:
         if (encoder := self.encoder) and lsn is not None:
             first, second, third = self._context.sources.parts(of.time_us, of.xid, None, of.snapshot.encode())
             tail = b"%b%d%b%b%b%d%b%b" % (first, lsn, second, encoder.names, third, lsn, ending(b"r"), encoder.end)
-            head, new, key = encoder.head_without_before, encoder.new, encoder.key
-            topic, headers, join = self.events.topic, self.events.headers.reads, b"".join
-            value_schema, key_schema = self.events.value_schema, self.events.key_schema
+            head = encoder.head_without_before
+            new = encoder.new
+            key = encoder.key
+            topic = self.events.topic
+            headers = self.events.headers.reads
+            join = b"".join
+            value_schema = self.events.value_schema
+            key_schema = self.events.key_schema
             with suppress(*DECLINED):
                 return [
                     SourceRecord(topic, join((head, new(row), tail)), key(row), None, headers, value_schema, key_schema)

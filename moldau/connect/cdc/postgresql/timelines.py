@@ -46,7 +46,8 @@ def _timelines(replication: Connection, current: int) -> list[Timeline]:
 
     The list is empty if they are unavailable.
     """
-    timelines, start = [], 0
+    timelines = []
+    start = 0
     if current > 1:
         result = replication.pgconn.exec_(b"TIMELINE_HISTORY %d" % current)
         if result.status != pq.ExecStatus.TUPLES_OK:  # the history file was removed, or a managed service hides it

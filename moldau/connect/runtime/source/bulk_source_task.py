@@ -33,7 +33,8 @@ logger = logging.getLogger("moldau.connect")
 
 # After an error of the bulk producer, the task falls back to librdkafka for a while. These are the shortest and longest
 # durations. The duration doubles if the bulk producer soon fails again.
-_FIRST_S, _LONGEST_S = 1.0, 600.0
+_FIRST_S = 1.0
+_LONGEST_S = 600.0
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 
 
@@ -60,9 +61,11 @@ def run_source(
 
 def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask) -> None:
     """Run a source with the bulk producer, falling back to librdkafka for a while after each error."""
-    pause_s, ended = _FIRST_S, False
+    pause_s = _FIRST_S
+    ended = False
     while not ended:
-        bulk, stored = BulkSourceTask(config, worker, connection, task), task.records
+        bulk = BulkSourceTask(config, worker, connection, task)
+        stored = task.records
         try:
             ended = bulk.run()
         except BulkInterrupted as error:

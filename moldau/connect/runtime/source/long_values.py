@@ -83,7 +83,8 @@ class LongValues:
 
     def call_user_code(self, apply: Apply, record: Record) -> Outcome:
         """Apply a user's transform to the whole record, and remember how to split any oversized serialized result."""
-        given, before = record.value, None
+        given = record.value
+        before = None
         if self._is_oversized(given):  # keep a copy, because the transform may change the record
             before = record.replace(value=deepcopy(given), key=deepcopy(record.key))
         split_given = self._serialized.get(id(given))
@@ -184,7 +185,8 @@ class LongValues:
         If a field would be lost, the pieces hold the JSON of the whole struct instead.
         """
         name = self._name_of_text(value)
-        bare, text = {name: ""}, value.get(name)
+        bare = {name: ""}
+        text = value.get(name)
         # A value without a text field is a data row, and its fields must not be repeated in each piece.
         is_complete = type(text) is str
         is_line = is_complete and self._is_line(name, value[name])

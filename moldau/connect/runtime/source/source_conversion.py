@@ -183,7 +183,8 @@ class SourceConversion:
         if isinstance(records := result.records, SameKeyRecords) and records.key == whole.key:
             values = [piece for value in records.values for piece in long_values.fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
-        pieces, origins = [], []
+        pieces = []
+        origins = []
         for record, origin in zip(records, result.origins, strict=True):
             first = Record(*_FIELDS(record))
             values = long_values.fitted(first.value)
@@ -234,7 +235,8 @@ class SourceConversion:
     ) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
         """Encode the batch, and count the fields that the value converter leaves out."""
         converter = self._config.value_converter
-        converter.writes_log_records, converter.omitted_log_fields = log_headers.is_parsed, 0
+        converter.writes_log_records = log_headers.is_parsed
+        converter.omitted_log_fields = 0
         result = self._encoded(batch, log_headers)
         if converter.omitted_log_fields:
             self._counts["omitted_log_fields"] += converter.omitted_log_fields
@@ -251,7 +253,8 @@ class SourceConversion:
         if isinstance(records, SameKeyRecords):
             with suppress(ConversionFailed):  # retry record by record
                 key_converter, value_converter = self._converters(records.topic)
-                key, given = key_converter.encode(records.key, None), records.values
+                key = key_converter.encode(records.key, None)
+                given = records.values
                 values = given.utf8 if isinstance(given, JsonValues) else value_converter.encode_all(given)
                 encoded = SameKeyRecords(records.topic, key, values)
                 encoded.headers = log_headers.for_key(records.key)
@@ -313,7 +316,8 @@ def _as_same_key(records: Sequence[Record]) -> SameKeyRecords | None:
     """Return the records as the faster SameKeyRecords if they differ only in their values, otherwise None."""
     if not records:
         return None
-    topic, key = records[0].topic, records[0].key
+    topic = records[0].topic
+    key = records[0].key
     plain = (topic, None, (), None, None, None)
     if all(record.key is key and _ONLY_VALUE(record) == plain for record in records):
         return SameKeyRecords(topic, key, [record.value for record in records])

@@ -218,7 +218,8 @@ class SourceTask:
         That can happen after a mirror was promoted by force. If the source sets `starts_anew_after_stop`, rewind its
         offsets instead.
         """
-        name, stored = self._config.name, self._stored
+        name = self._config.name
+        stored = self._stored
         if not (source.can_reread_input and stored.predates_forced_promotion(self._connection, self._offsets_topic)):
             return
         why = f"the topics of {name} may lack records from before its stored offsets, because of a forced promotion"
@@ -538,7 +539,9 @@ class SourceTask:
 
     def _send_all(self, records: SameKeyRecords) -> None:
         """Produce many values with one key, without a Python loop."""
-        topic, key, values = records.topic, records.key, records.values
+        topic = records.topic
+        key = records.key
+        values = records.values
         more: dict[str, Any] = {"headers": list(records.headers)} if records.headers else {}
         if self._wants_delivery_reports:
             for value in values:
@@ -603,7 +606,8 @@ class SourceTask:
     def _skip(self, what: str, value: object) -> None:
         """Skip a bad record if `errors.tolerance` allows it, and otherwise raise ConnectorTaskFailed."""
         redact = self._task.redactor.without_known  # the error may quote a secret that a transform has added
-        what, origin = redact(what), _origin(*self._place)
+        what = redact(what)
+        origin = _origin(*self._place)
         if self._settings.tolerance == "none":
             raise caused_by(ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records"), None, origin)
         self._task.skipped += 1

@@ -45,7 +45,9 @@ class TopicSizeLimit:
         self.batch_bytes = described if described < rejected else max(_SMALLEST_BYTES, rejected // 2)
         logger.warning(
             "%s: topic %s rejected records as too large; they are sent again in batches of at most %d bytes",
-            *(self._name, self._topic, self.batch_bytes),
+            self._name,
+            self._topic,
+            self.batch_bytes,
         )
         return True
 

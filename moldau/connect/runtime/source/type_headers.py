@@ -73,7 +73,9 @@ class TypeHeaders:
                 or record.value_schema is not value_schema
                 or record.key_schema is not key_schema
             ):
-                own, value_schema, key_schema = record.headers, record.value_schema, record.key_schema
+                own = record.headers
+                value_schema = record.value_schema
+                key_schema = record.key_schema
                 headers = (*own, *self._plans.get(value_schema).get(key_schema).headers)
             set_field(record, "headers", headers)
 
@@ -132,6 +134,9 @@ class TypeHeaders:
             self._warnings.warn(
                 "%s cannot hold a value of %s in topic %s. The SQL sinks read the exact value from the header %s. "
                 "For other consumers, NaN becomes null, and lists and maps lose their nulls",
-                *(type(self._converters["value"]).__name__, path[-1], topic, VALUES_HEADER),
+                type(self._converters["value"]).__name__,
+                path[-1],
+                topic,
+                VALUES_HEADER,
                 key=(topic, path[-1]),
             )

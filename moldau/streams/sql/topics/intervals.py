@@ -62,7 +62,8 @@ def clock_text(micros: int) -> str:
 
 
 def interval_of(span: timedelta) -> Interval:
-    sign, length = -1 if span.days < 0 else 1, abs(span)
+    sign = -1 if span.days < 0 else 1
+    length = abs(span)
     return Interval(0, sign * length.days, sign * (length.seconds * _SECOND + length.microseconds))
 
 
@@ -87,7 +88,8 @@ def _amounts(text: str) -> list[tuple[Fraction, str]]:
     """Split an interval's text into (number, unit) pairs. Return an empty list if it is malformed."""
     if iso := _ISO.fullmatch(text):
         return _signed(iso, _ISO_UNITS)
-    amounts, end = [], 0
+    amounts = []
+    end = 0
     while amount := _AMOUNT.match(text, end):
         amounts.append((Fraction(amount[1]), amount[2]))
         end = amount.end()

@@ -130,7 +130,8 @@ def _is_too_deep(part: object, within: tuple[object, ...]) -> bool:
 
 def _of_avro(kind: AvroType, within: tuple[object, ...]) -> DuckDBPyType:
     """Return the SQL type for an Avro type. `within` holds the enclosing types."""
-    column, inner = from_avro(kind, 0), (*within, kind)
+    column = from_avro(kind, 0)
+    inner = (*within, kind)
     match kind:
         case _ if _is_too_deep(kind, within):
             return _JSON
@@ -152,7 +153,9 @@ def _of_json_schema(node: Any, within: tuple[object, ...]) -> DuckDBPyType:
     """Return the SQL type for a node of a JSON Schema. `within` holds the enclosing schemas."""
     if (node := only_branch(node)) is None or _is_too_deep(node.schema, within):
         return _JSON
-    content, column, inner = node.schema, from_json_schema(node, 0), (*within, node.schema)
+    content = node.schema
+    column = from_json_schema(node, 0)
+    inner = (*within, node.schema)
     if content.get("title") in _LOCAL_TIMESTAMPS:
         return DuckDBPyType("TIMESTAMP")
     stated = content.get("type", "object")

@@ -158,7 +158,8 @@ class SqlRows:
 
         A key may be written as stream programs do (`7`), or as Kafka Connect does (`{"id": 7}`).
         """
-        data, types = plain_key(bytes(payload[0])), payload[1]
+        data = plain_key(bytes(payload[0]))
+        types = payload[1]
         is_binary = data is not None and data.startswith(b"\0") and len(data) >= _BINARY_KEY_BYTES
         if is_binary and [self.columns[column].id for column in self.key_columns] != ["blob"]:
             raise ValueError("it is binary; set the table's key_format, such as 'avro' or 'long'")

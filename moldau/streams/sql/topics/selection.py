@@ -22,7 +22,8 @@ from moldau.streams.sql.topics.value_writers import row_type
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
-KEY, TIMESTAMP = "_key", "_timestamp"
+KEY = "_key"
+TIMESTAMP = "_timestamp"
 
 _HEADERS_TYPE = DuckDBPyType("MAP(VARCHAR, VARCHAR)")
 

@@ -53,7 +53,8 @@ class StreamSource:
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
         """Select the needed columns of the stream, and derive the relation's key and time fields."""
-        step, fields = self._stream._step, {column: name for name, column in columns.items()}
+        step = self._stream._step
+        fields = {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in _group_columns(step))
         used = {name: column for name, column in columns.items() if name in needed or name in key}
         stream, attributes = self._carried([column for column in used.values() if column in self.columns])
@@ -131,7 +132,8 @@ def _group_columns(step: Step) -> list[str]:
 
 def _time_offsets(step: Step) -> dict[str, int]:
     """Map each known event-time field of a step to (record timestamp - field value) in milliseconds."""
-    what, schema = step.what, step.value.schema
+    what = step.what
+    schema = step.value.schema
     if isinstance(what, SourceNode) and isinstance(what.timestamp, str):
         return {what.timestamp: 0} if schema.get(what.timestamp) in (FieldType.INT, FieldType.DATETIME) else {}
     if (aggregation := _aggregation(step)) and isinstance(window := aggregation.group.window, Tumbling | Hopping):

@@ -130,7 +130,9 @@ def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnTyp
         return None
     if not isinstance(value, dict):
         raise ValueError(f"{_shown(value)} is not an object")
-    fields, spellings, field_types = {}, None, types.fields
+    fields = {}
+    spellings = None
+    field_types = types.fields
     for name, read in readers.items():
         if (spelled := name) not in value:
             spellings = spellings or _spellings(tuple(value))
@@ -161,7 +163,8 @@ def _map(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> l
     """Convert a decoded object, or a list of key-value entries, to the entries of a SQL MAP."""
     if isinstance(value, dict):
         entry = ColumnType(fields={"value": types.items or UNKNOWN_TYPE})
-        value, types = [{"key": key, "value": item} for key, item in value.items()], ColumnType(items=entry)
+        value = [{"key": key, "value": item} for key, item in value.items()]
+        types = ColumnType(items=entry)
     entries = _list(partial(read_fields, readers), None, value, types)
     if entries and len({repr(entry["key"]) for entry in entries if entry and entry["key"] is not None}) < len(entries):
         raise ValueError("the keys of a map must be unique and not null")

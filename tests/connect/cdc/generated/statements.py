@@ -70,10 +70,12 @@ class Statements:
 
     def change(self, table: Table) -> list[str]:
         """A transaction, which is sometimes rolled back."""
-        chance, key = self.chance, table.key[0]
+        chance = self.chance
+        key = table.key[0]
         statements = []
         for _ in range(chance.randrange(1, 4)):
-            low, column = chance.randrange(KEYS), chance.choice(table.others)
+            low = chance.randrange(KEYS)
+            column = chance.choice(table.others)
             some = f"{key} BETWEEN {low} AND {low + chance.randrange(5)}"
             choices = [
                 self.insert(table),
@@ -96,7 +98,8 @@ class Statements:
 
     def add_column(self, table: Table, name: str = "") -> list[str]:
         column = Column(name or self._name(), self.chance.choice(["int", "varchar", "decimal", "date"]), False)
-        alter, default = f"ALTER TABLE {table.name}", self._value(column)
+        alter = f"ALTER TABLE {table.name}"
+        default = self._value(column)
         add = f"{alter} ADD COLUMN {column.name} {self.database.sql_type(column.type)}"
         return self.chance.choice(
             [
@@ -130,7 +133,8 @@ class Statements:
     def extend_key(self, table: Table) -> list[str]:
         """Adds a column to the primary key, or takes it out again."""
         self.rekeyed.add(table.name)
-        alter, added = f"ALTER TABLE {table.name}", self._name()
+        alter = f"ALTER TABLE {table.name}"
+        added = self._name()
         drop = "DROP PRIMARY KEY"
         if self.database.is_postgresql:
             query = f"SELECT conname FROM pg_constraint WHERE contype = 'p' AND conrelid = '{table.name}'::regclass"
@@ -189,11 +193,10 @@ class Statements:
 
     def partition(self, table: Table) -> list[str]:
         """Empties a partition, or exchanges it for a table with other rows."""
-        number, twin = self.chance.randrange(3), f"part_{self._name()}"
-        alter, filled = (
-            f"ALTER TABLE {table.name}",
-            self._filled_twin(table, twin, range(10 * number, 10 * number + 10)),
-        )
+        number = self.chance.randrange(3)
+        twin = f"part_{self._name()}"
+        alter = f"ALTER TABLE {table.name}"
+        filled = self._filled_twin(table, twin, range(10 * number, 10 * number + 10))
         if self.database.is_postgresql:
             empty = [f"TRUNCATE p{number}"]
             exchange = [

@@ -52,7 +52,10 @@ INCIDENTS = {
 
 class Run:
     def __init__(self, source: Database, target: Database, pipeline: Pipeline, chance: Random) -> None:
-        self.source, self.target, self.pipeline, self.chance = source, target, pipeline, chance
+        self.source = source
+        self.target = target
+        self.pipeline = pipeline
+        self.chance = chance
         self.statements = Statements(source, chance)
         self.history: list[str] = []
         self.counts: Counter[str] = Counter()
@@ -200,7 +203,8 @@ def target_servers() -> Iterator[list[PostgreSQL | MariaDB]]:
 def test_the_copy_equals_the_source(kind, seed, registry, target_servers, tmp_path, result):
     chance = Random(f"{kind} {seed}")
     with ExitStack() as stack:
-        source, target = Database(SOURCES[kind]()), Database(chance.choice(target_servers))
+        source = Database(SOURCES[kind]())
+        target = Database(chance.choice(target_servers))
         stack.callback(source.server.stop)
         target.server.emptied()
         converters = converter_settings(registry, chance)

@@ -90,7 +90,8 @@ def fields(prefix: str, key: bytes | None, value: bytes | None, headers: Sequenc
         if name != "__debezium.context.runId" and not name.startswith("moldau.")  # ours are additions
     }
     if value is not None:
-        payload, times = record["value"]["payload"], dict.fromkeys(("ts_ms", "ts_us", "ts_ns"))
+        payload = record["value"]["payload"]
+        times = dict.fromkeys(("ts_ms", "ts_us", "ts_ns"))
         payload |= times
         if "source" in payload:
             payload["source"] |= {"version": None, **(times if payload["op"] in "rt" else {})}
@@ -155,7 +156,8 @@ def test_the_records_are_debeziums(rig: Rig, debezium: Debezium, tmp_path: Path)
 def test_the_records_equal_those_recorded_from_debezium(rig: Rig, variant: str) -> None:
     if isinstance(rig.server, MySQL) and rig.server.version != "9":
         pytest.skip("only MySQL 9 is recorded")
-    columns, prefix = columns_of(rig), "ourprefix"
+    columns = columns_of(rig)
+    prefix = "ourprefix"
     rig.settings |= {"skipped.operations": "none", "topic.prefix": prefix, **VARIANTS[variant]}
     rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
     rig.run()

@@ -153,7 +153,8 @@ def test_rolled_back_rows_in_the_binlog_are_left_out(mariadb_rig: Rig) -> None:
     rig.sql("BEGIN", insert(range(1)), *undone, insert(range(9, 10)), "COMMIT")
     before = rig.position
     assert ids(rig.run()) == ["c0", "c9"]
-    rig.position, rig.settings["max.batch.size"] = before, "2"
+    rig.position = before
+    rig.settings["max.batch.size"] = "2"
     with pytest.raises(ConfigError, match="rolls back more changes"):
         rig.run()
 

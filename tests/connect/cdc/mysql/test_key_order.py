@@ -19,7 +19,8 @@ KEYS = {
 
 @pytest.mark.parametrize("kind", KEYS)
 def test_a_resumed_snapshot_and_chunks_read_each_row_once(mariadb_rig: Rig, kind: str) -> None:
-    rig, keys = mariadb_rig, KEYS[kind]
+    rig = mariadb_rig
+    keys = KEYS[kind]
     rig.sql(f"CREATE TABLE t (k {kind} PRIMARY KEY)", f"INSERT INTO t VALUES ({'), ('.join(keys)})")
     rig.settings |= {"max.batch.size": "2", "incremental.snapshot.chunk.size": "2"}
     rig.run(records=1)

@@ -368,7 +368,8 @@ def test_an_offset_without_definitions_resumes_and_notices_migrations(rig: Rig) 
 
 
 def test_a_migration_that_is_repeated_after_a_reset_revives_nothing(mariadb_rig, monkeypatch):
-    rig, migration = mariadb_rig, ("ALTER TABLE items ADD extra int", "CREATE TABLE coupons (id int PRIMARY KEY)")
+    rig = mariadb_rig
+    migration = ("ALTER TABLE items ADD extra int", "CREATE TABLE coupons (id int PRIMARY KEY)")
     monkeypatch.setattr(Destinations, "has_records", lambda _, topic: topic in {record.topic for record in rig.records})
     create(rig, "items")
     rig.sql(*migration, "INSERT INTO coupons VALUES (1)")

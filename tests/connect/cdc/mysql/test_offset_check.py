@@ -21,14 +21,16 @@ from tests.support.waiting import wait_until
 
 ITEMS = "CREATE TABLE items (id INT PRIMARY KEY)"
 WAY_ON = r"moldau connector repair NAME`, or set snapshot\.mode=when_needed"
-A, B = "3e11fa47-71ca-11e1-9e33-c80aa9429562", "4e11fa47-71ca-11e1-9e33-c80aa9429562"
+A = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+B = "4e11fa47-71ca-11e1-9e33-c80aa9429562"
 SERVERS: dict[str, Callable[[str], MariaDB]] = {
     "mariadb": lambda settings: MariaDB(settings=settings),
     "mysql-8.0": lambda settings: MySQL(settings=settings, version="8.0"),
     "mysql-8.4": lambda settings: MySQL(settings=settings, version="8.4"),
     "mysql-9": lambda settings: MySQL(settings=settings),
 }
-external, prove = pytest.mark.external, pytest.mark.prove
+external = pytest.mark.external
+prove = pytest.mark.prove
 
 
 @pytest.fixture(
@@ -71,7 +73,8 @@ class Replica:
     """`server` as a replica of `primary`, whose binlog must begin with the creation of `items`."""
 
     def __init__(self, server: MariaDB, primary: MariaDB) -> None:
-        self.server, self._primary = server, primary
+        self.server = server
+        self._primary = primary
         self._is_mysql = isinstance(server, MySQL)
         server.emptied()
         server.reset_binlog()
@@ -351,7 +354,8 @@ def test_a_replica_that_logs_no_updates_stops_it(
     rig: Rig, unlogged_replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
-    primary, replica = rig.server, unlogged_replica
+    primary = rig.server
+    replica = unlogged_replica
     move_to(rig, replica.server)
     replica.catch_up()
     with pytest.raises(ConfigError, match=r"Add log_(slave|replica)_updates=ON") as raised:

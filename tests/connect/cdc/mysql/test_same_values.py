@@ -8,7 +8,8 @@ from tests.connect.cdc.mysql.rig import Rig
 
 pytestmark = pytest.mark.external
 
-UUID, ADDRESS = "123e4567-e89b-12d3-a456-426614174000", "2001:db8::1"
+UUID = "123e4567-e89b-12d3-a456-426614174000"
+ADDRESS = "2001:db8::1"
 
 
 @pytest.mark.parametrize("start", ["before the table", "after the table", "from an offset without definitions"])

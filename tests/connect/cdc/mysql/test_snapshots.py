@@ -35,7 +35,8 @@ def test_snapshots_mark_their_records_and_follow_the_snapshot_mode(rig: Rig) -> 
     rig.settings |= {"snapshot.mode": "always", "snapshot.locking.mode": "none"}
     assert [op for op, _ in rig.run()] == ["r", "r", "r", "t"]  # it says that its table is empty
     assert rig.records[-1].value is None  # so does a tombstone, for a table with a key
-    rig.position, rig.settings["snapshot.mode"] = None, "schema_only"
+    rig.position = None
+    rig.settings["snapshot.mode"] = "schema_only"
     assert rig.run() == []
     rig.sql("DELETE FROM a WHERE id = 1")
     assert rig.run() == [("d", {"id": 1, "n": 0})]
@@ -53,7 +54,9 @@ def test_it_resumes_with_no_row_twice_while_rows_change(rig: Rig) -> None:
     while rig.position is None or "snapshot" in rig.position:
         rig.run(records=12)
         crashes += 1
-        table, one, other = chance.choice("ab"), chance.choice(names), chance.choice(names)
+        table = chance.choice("ab")
+        one = chance.choice(names)
+        other = chance.choice(names)
         rig.sql(
             f"UPDATE {table} SET n = n + 1 WHERE name = '{chance.choice(names)}'",
             f"UPDATE IGNORE {table} SET name = '{other}', id = id + 10 WHERE name = '{one}' LIMIT 1",

@@ -98,7 +98,8 @@ def test_a_table_that_is_rebuilt_before_its_turn_is_read_in_a_new_view(rig: Rig)
 def test_a_new_task_ends_the_sessions_of_a_frozen_one(rig: Rig) -> None:
     rig.sql("CREATE TABLE a (id INT PRIMARY KEY)", "INSERT INTO a VALUES (1), (2), (3)")
     rig.settings |= {"max.batch.size": "1", "snapshot.yield.timeout.ms": "0"}
-    frozen, other = Rig(rig.server), Rig(rig.server)
+    frozen = Rig(rig.server)
+    other = Rig(rig.server)
     frozen.settings, other.settings = rig.settings, rig.settings | {"topic.prefix": "other"}
     with frozen.running(once=True):
         with other.running(once=True):

@@ -132,7 +132,8 @@ def flattened(value: Any, path: str) -> Iterator[tuple[str, Any]]:
 
 def is_wrong_in_debezium(name: str, record: dict[str, Any]) -> bool:
     """The differences that docs/reference/connectors/capture-postgresql.md lists."""
-    column, op = name.replace("_u005f", "_"), record.get(".value.payload.op")
+    column = name.replace("_u005f", "_")
+    op = record.get(".value.payload.op")
     return (
         "c_numeric_5__2_" in column  # it reads the scale -2 as 2046
         or (column.endswith("after.c_name") and op != "r")  # null, except in its snapshot

@@ -22,13 +22,24 @@ def test_inserts_updates_deletes_key_changes_and_truncates_are_captured(database
     with Run(database, {"skipped.operations": "none"}) as run:
         run.drain()
         database.run(
-            *("INSERT INTO t VALUES (2, 'b')", "UPDATE t SET v = 'c' WHERE id = 1", "UPDATE t SET id = 3 WHERE id = 2"),
-            *("DELETE FROM t WHERE id = 1", "TRUNCATE t"),
+            "INSERT INTO t VALUES (2, 'b')",
+            "UPDATE t SET v = 'c' WHERE id = 1",
+            "UPDATE t SET id = 3 WHERE id = 2",
+            "DELETE FROM t WHERE id = 1",
+            "TRUNCATE t",
         )
         run.drain()
     records = run.records
     assert summary(records) == [
-        *(("r", 1, "a"), ("c", 2, "b"), ("u", 1, "c"), ("d", 2), (None, 2), ("c", 3, "b"), ("d", 1), (None, 1), ("t",))
+        ("r", 1, "a"),
+        ("c", 2, "b"),
+        ("u", 1, "c"),
+        ("d", 2),
+        (None, 2),
+        ("c", 3, "b"),
+        ("d", 1),
+        (None, 1),
+        ("t",),
     ]
     assert {each.topic for each in records} == {"db.public.t"}
     assert records[3].headers[0] == ("__debezium.newkey", b'{"id":3}')

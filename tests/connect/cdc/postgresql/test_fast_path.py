@@ -74,7 +74,8 @@ def test_both_paths_write_the_same_bytes(database: Database, seed: int) -> None:
     database.run(capture.TYPES_SETUP, capture.create_types_table("keyed"), capture.create_types_table("whole"))
     database.run("ALTER TABLE whole REPLICA IDENTITY FULL, ALTER c_integer SET DEFAULT 7", *rows(range(4)))
     database.run("ALTER TABLE keyed ADD required text NOT NULL DEFAULT 'it''s', ADD \"100%\" int")
-    fast, plain = Run(database, settings, converter), Run(database, settings | {"slot.name": "plain"}, converter)
+    fast = Run(database, settings, converter)
+    plain = Run(database, settings | {"slot.name": "plain"}, converter)
     plain.is_direct = False
     with fast, plain:
         database.run(*rows(range(4, 12)))

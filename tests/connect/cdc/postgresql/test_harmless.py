@@ -340,7 +340,8 @@ def test_a_key_with_a_generated_column_is_whole(source: Database) -> None:
         "CREATE TABLE t (team int, mail text, login text GENERATED ALWAYS AS (lower(mail)) STORED, "
         "PRIMARY KEY (team, login)); INSERT INTO t VALUES (1, 'Ann')"
     )
-    run, keys = Run(source), [{"team": 1, "login": "ann"}, {"team": 1, "login": "bob"}]
+    run = Run(source)
+    keys = [{"team": 1, "login": "ann"}, {"team": 1, "login": "bob"}]
     if source.connection.info.server_version < 180000:
         [statement] = statements_of(run)
         assert "generated key column login" in statement

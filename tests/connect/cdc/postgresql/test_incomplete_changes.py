@@ -38,8 +38,12 @@ def test_a_change_has_its_own_generated_values_or_none(database: Database) -> No
     database.run("UPDATE t SET a = 3 WHERE id = 1", "UPDATE t SET a = 4, id = 5 WHERE id = 1")
     database.run("INSERT INTO t (id, a) VALUES (6, 6)", "UPDATE t SET a = 7 WHERE id = 6")
     assert summary(run.catch_up()) == [
-        *(("u", 1, 3, None), ("d", 1), (None, 1), ("c", 5, 8, 4, None)),
-        *(("c", 6, 6, None), ("u", 6, 14, 7, None)),
+        ("u", 1, 3, None),
+        ("d", 1),
+        (None, 1),
+        ("c", 5, 8, 4, None),
+        ("c", 6, 6, None),
+        ("u", 6, 14, 7, None),
     ]
     assert run.records[-1].value_schema == run.records[0].value_schema
     assert is_equal(run)

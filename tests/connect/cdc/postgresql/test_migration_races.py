@@ -30,7 +30,8 @@ def assert_renamed(run):
 
 
 def test_a_rename_between_two_catalog_queries_is_no_drop(rereading, database, monkeypatch):
-    read_facts, read_chunk = catalog.read_facts, PostgresChunks.read_chunk
+    read_facts = catalog.read_facts
+    read_chunk = PostgresChunks.read_chunk
 
     def read_and_rename(*arguments):
         monkeypatch.setattr(catalog, "read_facts", read_facts)

@@ -528,7 +528,9 @@ def test_the_stored_form_of_table_states_is_read(source: Database) -> None:
 
 def random_statement(source: Database, chance: random.Random) -> str:
     columns = [name for (name,) in source.run(COLUMNS)]
-    key, other, name = columns[0], chance.choice(columns[1:] or ["none"]), chance.choice("abcde")
+    key = columns[0]
+    other = chance.choice(columns[1:] or ["none"])
+    name = chance.choice("abcde")
     row = f"{key} = {chance.randrange(6)}"
     changes = [
         f"INSERT INTO t ({key}, {other}) VALUES ({chance.randrange(6)}, {chance.randrange(99)})",

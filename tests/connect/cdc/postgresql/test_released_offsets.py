@@ -65,7 +65,8 @@ def test_the_offset_of_0_4_names_its_server_and_its_last_transaction():
 def test_the_offset_of_0_4_has_the_state_and_the_layout_of_its_table():
     """Release 0.4 wrote them in `moldau_table_states`."""
     watch = TableWatch(None, connector(), OFFSET)
-    numbered, types = list(enumerate(COLUMNS, 1)), [23, 25, 1700, 16386, 25]
+    numbered = list(enumerate(COLUMNS, 1))
+    types = [23, 25, 1700, 16386, 25]
     columns = [ColumnState(number, name, types[number - 1], name != "secret") for number, name in numbered]
     assert watch._entries[TABLE].state == TableState(
         oid=16391,

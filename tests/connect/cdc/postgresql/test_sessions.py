@@ -109,7 +109,8 @@ def _listens(port: int) -> bool:
 def test_a_pooler_is_warned_of_or_rejected_before_its_sessions_are_changed(
     database: Database, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    port, settings = free_port(), tmp_path / "pool.ini"
+    port = free_port()
+    settings = tmp_path / "pool.ini"
     settings.write_text(
         f"[databases]\npostgres = host=127.0.0.1 port={database.server.port} user=postgres\n"
         f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"

@@ -29,7 +29,11 @@ def test_the_statements_for_a_user_without_rights_are_enough(database: Database)
     run = Run(database, {"database.user": "reader"})
     statements = statements_of(run)
     assert [" ".join(each.split()[:2]) for each in statements] == [
-        *("ALTER ROLE", "ALTER TABLE", "CREATE PUBLICATION", "GRANT USAGE", "GRANT SELECT")
+        "ALTER ROLE",
+        "ALTER TABLE",
+        "CREATE PUBLICATION",
+        "GRANT USAGE",
+        "GRANT SELECT",
     ]
     database.run(*statements)
     with run:

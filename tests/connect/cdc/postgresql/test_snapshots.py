@@ -198,7 +198,8 @@ def test_a_signal_from_a_topic_is_followed_once(database: Database, rig: Connect
 
 def test_a_preview_creates_nothing(database: Database) -> None:
     database.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
-    source, records = PostgresSource("preview", database.settings), []
+    source = PostgresSource("preview", database.settings)
+    records = []
     source.previewing = source.once = True
     try:
         source.start(Positions())

@@ -91,7 +91,8 @@ class Pair:
     def copy(self) -> None:
         """Write a snapshot of the source with the sink."""
         capture, sink_config = self._configs()
-        source, records = capture.make_source(), []
+        source = capture.make_source()
+        records = []
         source.previewing = source.once = True
         try:
             source.start(Positions())
@@ -107,10 +108,12 @@ class Pair:
         sink.start()
         try:
             sink.open([TopicPartition(topic, 0) for topic in {record.topic for record in records}])
-            sink.put([
-                SinkRecord(r.topic, 0, offset, r.key, r.value, 0, r.headers, r.value_schema, r.key_schema)
-                for offset, r in enumerate(records)
-            ])  # fmt: skip
+            sink.put(
+                [
+                    SinkRecord(r.topic, 0, offset, r.key, r.value, 0, r.headers, r.value_schema, r.key_schema)
+                    for offset, r in enumerate(records)
+                ]
+            )
         finally:
             sink.stop()
 

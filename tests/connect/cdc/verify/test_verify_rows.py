@@ -16,7 +16,8 @@ pytestmark = pytest.mark.external
 PairOf = Callable[[str, str], Pair]
 TARGETS = ["postgresql", "mariadb", "sqlite"]
 MYSQL_PAIRS = [
-    *("mariadb-postgresql", "mysql-mysql"),
+    "mariadb-postgresql",
+    "mysql-mysql",
     *only_in_prove("mariadb-mariadb", "mariadb-sqlite", "mysql-postgresql"),
 ]
 MYSQL_TYPES = {
@@ -136,7 +137,8 @@ def test_a_large_table_without_a_key_is_read_in_pieces(pair: Pair, monkeypatch: 
         side("CREATE TABLE log AS SELECT n FROM generate_series(1, 1000) n")
     pair.sink |= {"pk.mode": "none", "insert.mode": "insert", "moldau.envelopes": "apply"}
     pair.target("DELETE FROM log WHERE n IN (1, 1000)")
-    hashes, conditions = TableReader.hashes, []
+    hashes = TableReader.hashes
+    conditions = []
     monkeypatch.setattr(TableReader, "hashes", lambda *given: conditions.append(given[-1]) or hashes(*given))
     assert pair.differences() == [("missing", 1), ("missing", 1000)]
     assert len(conditions) > 4

@@ -66,7 +66,8 @@ class LockWatch:
         start = 0
         while not self._closed.is_set():
             tables = list(self.tables)
-            earlier, current = tables[:-1], tables[-1:]
+            earlier = tables[:-1]
+            current = tables[-1:]
             start = start + _TABLES_PER_ROUND if start + _TABLES_PER_ROUND < len(earlier) else 0
             for table in current + earlier[start : start + _TABLES_PER_ROUND]:
                 if _is_blocked(connection, table) and table in self.tables:

@@ -112,7 +112,8 @@ class Snapshot:
         Meanwhile it sends only the changes of rows that were already sent, because the snapshot will read the other
         rows. Return None if all changes of the table must be sent.
         """
-        settings, progress = self._settings, self.progress
+        settings = self._settings
+        progress = self.progress
         if table.id in self._done or not settings.snapshots(table.id) or settings.snapshot_select(table.id):
             return None
         if table.id != progress.table:
@@ -122,7 +123,8 @@ class Snapshot:
             return None
         # Two definitions of the table are needed. The binlog has the positions of the key's columns, and the catalog
         # has their collations.
-        logged, current = KeyOrder(table, progress.key), KeyOrder(self._partial, progress.key)
+        logged = KeyOrder(table, progress.key)
+        current = KeyOrder(self._partial, progress.key)
 
         def is_read(cells: Sequence[Any]) -> bool:
             key = logged.cursor(cells)
@@ -133,7 +135,9 @@ class Snapshot:
     def read(self) -> list[SourceRecord]:
         """Return the snapshot's next batch of records, and advance `progress` past them."""
         records: list[SourceRecord] = []
-        size, row, history = 0, None, self._settings.history
+        size = 0
+        row = None
+        history = self._settings.history
         try:
             self._next = self._next or next(self._rows, None)
             while self._next and len(records) < self._settings.batch_size and size < BATCH_BYTES:
@@ -176,11 +180,13 @@ class Snapshot:
         The argument `last` is the table whose first row was just read. Tables that precede it in `_opened` were empty,
         so both the start and the end of their snapshots are noted here. Pass None to note all remaining empty tables.
         """
-        settings, records = self._settings, []
+        settings = self._settings
+        records = []
         while self._opened:
             captured = self._opened.popleft()
             table = captured.table.id
-            source, is_partial = self._source(table, "true"), table == self.progress.table
+            source = self._source(table, "true")
+            is_partial = table == self.progress.table
             if not is_partial or self.progress.after is None:
                 if is_partial:
                     settings.counts["repeated_snapshots"] += 1
@@ -198,7 +204,8 @@ class Snapshot:
 
     def _marker(self, row: _Row) -> str:
         """Return the value of Debezium's `source.snapshot` for a row, such as "first", "true" or "last"."""
-        previous, self._previous = self._previous, row.table
+        previous = self._previous
+        self._previous = row.table
         if self._next is None:
             return "last"
         if self._next.table is not row.table:
@@ -209,7 +216,8 @@ class Snapshot:
 
     def _note(self, row: _Row, *, is_last: bool) -> None:
         """Advance `progress` past a row. `is_last` means that the row is the last of its table."""
-        table, names = row.table.table, row.order.names
+        table = row.table.table
+        names = row.order.names
         done = sorted(self._done.union(self._tables[: self._tables.index(table.id) + is_last]))
         is_repeated = self.progress.is_repeated
         self.progress = Progress(done, is_repeated=is_repeated)
@@ -244,7 +252,8 @@ class Snapshot:
 
     def _table_rows(self, table: Table) -> Iterator[_Row]:
         """Yield a table's rows in key order. If the table is partly read, start after the last key that was read."""
-        origin, present = quoted(*table.id), {column.name for column in table.columns}
+        origin = quoted(*table.id)
+        present = {column.name for column in table.columns}
         if select := self._settings.snapshot_select(table.id):
             origin = f"({select}\n) AS selected"
             cursor = self._connection.stream(f"SELECT * FROM {origin} LIMIT 0")

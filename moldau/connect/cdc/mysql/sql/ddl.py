@@ -87,7 +87,9 @@ Effect = Created | Dropped | Moved | Truncated | Hidden | Altered
 
 def created(tokens: Tokens, *, replaces: bool, is_conditional: bool) -> Created:
     """Parse the rest of a statement after CREATE TABLE."""
-    table, columns, like = tokens.table(), {}, None
+    table = tokens.table()
+    columns = {}
+    like = None
     # A SELECT in the statement means that the copied rows are not in the binlog. With binlog_format=ROW, the server
     # would have logged the CREATE without its SELECT, and then the rows.
     words = tokens.words()
@@ -143,7 +145,8 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
 
     Return False if the clause may change rows in a way that these effects do not describe.
     """
-    words, verb = clause.words(), clause.word()
+    words = clause.words()
+    verb = clause.word()
     if verb in ("ADD", "DROP") and not (clause.skip("COLUMN") or _is_column(clause)):
         if verb == "ADD":
             return "PRIMARY" not in words and words[1] != "SYSTEM"
@@ -207,7 +210,8 @@ def _is_column(tokens: Tokens) -> bool:
 
 def _has_other_engine(words: list[str]) -> bool:
     """Return whether a table's options name an engine that may discard rows or get them elsewhere, like BLACKHOLE."""
-    depth, outside = 0, []
+    depth = 0
+    outside = []
     for word in words:
         depth += (word == "(") - (word == ")")
         if not depth and word != "=":

@@ -18,7 +18,9 @@ _MODIFIERS = frozenset({
 })  # fmt: skip
 # The sizes of the status variables that may precede the character set in a QUERY event, by their code.
 _STATUS_BYTES = {0: 4, 1: 8, 3: 4}
-_SQL_MODE, _CHARSET, _CATALOG = 1, 4, 6
+_SQL_MODE = 1
+_CHARSET = 4
+_CATALOG = 6
 _STRICT = 3 << 21  # STRICT_TRANS_TABLES and STRICT_ALL_TABLES
 
 
@@ -36,7 +38,8 @@ def read_query(body: bytes, charsets: Charsets, *, is_load: bool, is_compressed:
     """
     thread, _, name_bytes, _, status_bytes = struct.unpack_from("<IIBHH", body)
     at = 26 if is_load else 13
-    status, name_at = body[at : at + status_bytes], at + status_bytes
+    status = body[at : at + status_bytes]
+    name_at = at + status_bytes
     content = body[name_at + name_bytes + 1 :]
     content = inflated(content) if is_compressed else content
     collation = _status_number(status, _CHARSET, 2)

@@ -9,7 +9,12 @@ from decimal import Decimal
 from moldau.connect.cdc.mysql.values import cells
 from moldau.connect.converters.logical_types import clock_text
 
-_LARGE_OBJECT, _LARGE_ARRAY, _LITERAL, _DOUBLE, _STRING, _OPAQUE = 1, 3, 4, 11, 12, 15
+_LARGE_OBJECT = 1
+_LARGE_ARRAY = 3
+_LITERAL = 4
+_DOUBLE = 11
+_STRING = 12
+_OPAQUE = 15
 _INTEGERS = {kind: cells.fixed(code) for kind, code in zip(range(5, 11), "hHiIqQ", strict=True)}
 _READ_DOUBLE = cells.fixed("d")
 _DECIMAL, _DATE, _TIME, _DATETIMES = 246, 10, 11, (7, 12)  # the column types of opaque values
@@ -48,7 +53,8 @@ def _container(data: bytes, start: int, width: int, *, is_object: bool) -> str:
     def number(at: int, size: int = width) -> int:
         return int.from_bytes(data[at : at + size], "little")
 
-    count, at = number(start), start + 2 * width
+    count = number(start)
+    at = start + 2 * width
     keys = []
     for _ in range(count if is_object else 0):
         key_at = start + number(at)
@@ -70,7 +76,8 @@ def _counted(data: bytes, at: int) -> bytes:
     length = shift = 0
     while True:
         length |= (data[at] & 0x7F) << shift
-        at, shift = at + 1, shift + 7
+        at = at + 1
+        shift = shift + 7
         if data[at - 1] < 0x80:
             return data[at : at + length]
 

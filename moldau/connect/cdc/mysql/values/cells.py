@@ -33,7 +33,8 @@ def packed_integer(data: bytes, at: int) -> tuple[int, int]:
 def fixed(code: str) -> Reader:
     """Return a reader for a little-endian number with this `struct` format code."""
     layout = struct.Struct(f"<{code}")
-    unpack, size = layout.unpack_from, layout.size
+    unpack = layout.unpack_from
+    size = layout.size
     return lambda data, at: (unpack(data, at)[0], at + size)
 
 
@@ -101,7 +102,8 @@ def decimal(precision: int, scale: int) -> Reader:
     whole = precision - scale
     digits = [count for count in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if count]
     size = sum(_DIGIT_BYTES[count] for count in digits)
-    groups, shift = [], size * 8
+    groups = []
+    shift = size * 8
     for count in digits:
         shift -= _DIGIT_BYTES[count] * 8
         groups.append((10**count, shift, (1 << _DIGIT_BYTES[count] * 8) - 1))
@@ -145,8 +147,11 @@ def _with_fraction(whole_bytes: int, digits: int, biased: bool, make: Callable[[
     `make` builds the result from the sign, the whole part and the microseconds.
     """
     fraction_bytes = (digits + 1) // 2
-    size, shift, factor = whole_bytes + fraction_bytes, fraction_bytes * 8, 100 ** (3 - fraction_bytes)
-    bias, mask = 1 << size * 8 - 1 if biased else 0, (1 << shift) - 1
+    size = whole_bytes + fraction_bytes
+    shift = fraction_bytes * 8
+    factor = 100 ** (3 - fraction_bytes)
+    bias = 1 << size * 8 - 1 if biased else 0
+    mask = (1 << shift) - 1
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
         stored = int.from_bytes(data[at : at + size]) - bias
@@ -174,7 +179,10 @@ def timestamp(digits: int) -> Reader:
 def rows(readers: Sequence[Reader], data: bytes) -> list[list[Any]]:
     """Decode the rows of a row event. Each row begins with a bitmap of its NULL columns."""
     images = []
-    at, end, bitmap_bytes, used = 0, len(data), (len(readers) + 7) // 8, (1 << len(readers)) - 1
+    at = 0
+    end = len(data)
+    bitmap_bytes = (len(readers) + 7) // 8
+    used = (1 << len(readers)) - 1
     while at < end:
         nulls = int.from_bytes(data[at : at + bitmap_bytes], "little") & used
         at += bitmap_bytes

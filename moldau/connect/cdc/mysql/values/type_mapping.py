@@ -223,14 +223,16 @@ _PLAIN: dict[str, Mapped] = {
 
 def _dated(settings: BinlogSettings, column: Column) -> Mapped:
     """Return the field schema and conversion function of a DATE or DATETIME column."""
-    mode, adjusts = settings.time_mode, settings.adjusts_years
+    mode = settings.time_mode
+    adjusts = settings.adjusts_years
     finish: Convert
     if column.type == "date":
         schema, finish = _DATES.get(mode, (schemas.DATE, lambda micros: micros // DAY_US))
     elif mode in _DATETIMES or (column.length or 0) > 3:
         schema, finish = _DATETIMES.get(mode, _DATETIMES["microseconds"])
     else:
-        schema, finish = schemas.TIMESTAMP, lambda micros: micros // 1000
+        schema = schemas.TIMESTAMP
+        finish = lambda micros: micros // 1000
 
     def convert(value: Moment) -> Any:
         year, month, day, micros = value

@@ -124,7 +124,8 @@ def _storage_difference(
     if old.storage.keys() - observed.state.storage.keys():
         return "a partition was detached or dropped"
     for oid, storage in observed.state.storage.items():
-        leaf, was = observed.leaves[oid], old.storage.get(oid)
+        leaf = observed.leaves[oid]
+        was = old.storage.get(oid)
         if was is not None and was.links != storage.links:
             return f"its partition {leaf.table} was detached and attached again"
         if was is None and leaf.was_attached and (storage.file != oid or not is_empty(oid)):

@@ -166,7 +166,8 @@ def read_shapes(connection: Connection, settings: PostgresSettings, tables: dict
     keys = {oid: key for oid, *key in connection.execute(_KEYS.encode(), [[*tables]])}
     shapes = {}
     for oid, attributes in rows.items():
-        table, (indexed, is_deferrable) = tables[oid], keys.get(oid, ((), False))
+        table = tables[oid]
+        indexed, is_deferrable = keys.get(oid, ((), False))
         numbers = {name: number for number, name, _, is_dropped, _ in attributes if not is_dropped}
         primary = [attributes[number - 1][1] for number in indexed if number <= len(attributes)]
         key = [name for name in settings.message_key(table, list(numbers), primary) if name in numbers]

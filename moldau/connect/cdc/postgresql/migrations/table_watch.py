@@ -156,7 +156,8 @@ class TableWatch:
 
         The limit exists because the position is written with each batch, and must fit in a record.
         """
-        settings, entries = self._settings, list(self._entries.values())
+        settings = self._settings
+        entries = list(self._entries.values())
         if not self._is_abridged:
             packed = pack(_Stored(entries, self._has_forgotten))
             if len(packed) <= settings.states_bytes_max:
@@ -245,7 +246,9 @@ class TableWatch:
             if table in self._entries and self._entries[table].state == state:
                 continue
             entry = self._changing(table) if self._look is None else self._outdating(table)
-            entry.state, entry.checksum, entry.is_covered = state, None, False
+            entry.state = state
+            entry.checksum = None
+            entry.is_covered = False
             entry.layout = entry.layout or Layout.of(state.oid, state.shape)
 
     def _observe(self, tables: Collection[TableId]) -> tuple[int, dict[TableId, Observation]]:
@@ -328,7 +331,8 @@ class TableWatch:
             try:
                 reason = _NAMESAKE if had_namesake else entry.doubt or self._difference(entry, observation)
             except psycopg.errors.LockNotAvailable:
-                self._is_look_whole, self._is_outdated = False, True
+                self._is_look_whole = False
+                self._is_outdated = True
                 continue
             state = observation.state
             width = entry.state.shape.width if entry.state and entry.state.oid == state.oid else state.shape.width
@@ -372,12 +376,14 @@ class TableWatch:
             "%s: %s has lost its key, so its rows in sinks become outdated. The table is read again once it has a "
             "key. If it will stay without a key, drop the primary key of each target table, restart the sinks, and "
             "send a signal for a blocking snapshot",
-            *(self._settings.name, table),
+            self._settings.name,
+            table,
         )
 
     def _difference(self, entry: _Entry, observed: Observation) -> str | None:
         """Return why a table must be read again, given its stored entry and its current catalog state, or None."""
-        layout, horizon = entry.layout, self._horizon
+        layout = entry.layout
+        horizon = self._horizon
         if entry.state is None and (entry.is_covered or horizon is None):
             return None
         assert horizon is not None
@@ -457,7 +463,9 @@ class TableWatch:
         column of the table's current key, use the key of the table's previous records. If that key is not usable
         either, request a snapshot and return None.
         """
-        table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
+        table = relation.table
+        oid = relation.oid
+        names = [column.name for column in relation.columns]
         if self._had_namesake(table):
             self.doubt(table, _NAMESAKE)
         entry = self._entries.get(table) or _Entry(table)
@@ -473,7 +481,8 @@ class TableWatch:
                 numbers = certain_numbers(len(names), earlier, previous, present)
         elif previous is not None and len(previous.columns) == len(names):  # the table no longer exists
             numbers = [number for number, _ in previous.columns]
-        is_guessed, numbers = numbers is None, numbers or guessed_numbers(names, previous, present)
+        is_guessed = numbers is None
+        numbers = numbers or guessed_numbers(names, previous, present)
         if (facts_then := _as_of(facts, dict(zip(numbers, names, strict=True)), previous, present)) is None:
             self.doubt(table, "some of its changes lack the columns of its key")
             return None
@@ -521,7 +530,8 @@ class TableWatch:
 
         Return whether any column was added. The table must then be read again.
         """
-        settings, known = self._settings, self._entries[table].generated
+        settings = self._settings
+        known = self._entries[table].generated
         if not settings.completes_changes or settings.reread_obstacle(table):
             return False
         stored = read_table(self._connection, table, settings.publication, with_generated=True)
@@ -534,7 +544,8 @@ class TableWatch:
 
     def read(self, stored: StoredTable, lsn: int) -> bool:
         """Note the columns and partitions of a snapshot's records. Return whether the columns have changed."""
-        relation, facts = stored.relation, stored.facts
+        relation = stored.relation
+        facts = stored.facts
         names = [column.name for column in relation.columns if column.name not in stored.unsent]
         key = self._settings.message_key(relation.table, names, facts.key)
         columns = [(facts.columns[name].number, name) for name in names]

@@ -43,7 +43,9 @@ class UncapturedTables:
             logger.warning(
                 "%s: %s is unlogged, so PostgreSQL sends none of its changes, and its rows in sinks become outdated. "
                 "To capture the table, run: ALTER TABLE %s SET LOGGED;",
-                *(settings.name, table, sql.Identifier(*table).as_string(self._connection)),
+                settings.name,
+                table,
+                sql.Identifier(*table).as_string(self._connection),
             )
         self._unlogged = unlogged
         settings.gauges["unlogged_tables"] = len(unlogged)
@@ -72,5 +74,7 @@ class UncapturedTables:
         logger.warning(
             "%s: the captured table %s %s. The old rows stay in its topic and in sinks; delete them if they are not "
             "needed. If a table with this name is captured later, the connector reads all its rows",
-            *(settings.name, table, event),
+            settings.name,
+            table,
+            event,
         )

@@ -92,7 +92,8 @@ class Identities:
                 "%s has given %s REPLICA IDENTITY FULL, because a published table without a key rejects UPDATE and "
                 "DELETE. Once the table has a primary key, you can set REPLICA IDENTITY DEFAULT again. To prevent "
                 "such changes, set moldau.replica.identity.full.enabled=false",
-                *(self._settings.name, table.id),
+                self._settings.name,
+                table.id,
             )
 
     def _trial(self, table: Table) -> str:

@@ -81,7 +81,8 @@ class IdentityTrigger:
 
     def keep_tables_writable(self) -> None:
         """Create or drop the trigger. Warn if it was just created, or if it is missing or disabled afterwards."""
-        connection, settings = self._connection, self._settings
+        connection = self._connection
+        settings = self._settings
         existed = bool(connection.execute(_IS_ENABLED).rowcount)
         self._is_default |= existed
         is_chosen = self._is_default if settings.creates_trigger is None else settings.creates_trigger

@@ -159,8 +159,10 @@ class Publication:
             ConfigError: The setup is incomplete. Even without `strict`, this is raised if records would lack a part of
                 their key, or if a captured table had to be removed from the publication.
         """
-        settings, existing = self._settings, self._existing()
-        is_new, is_resumed = existing is None, is_resumed or not strict
+        settings = self._settings
+        existing = self._existing()
+        is_new = existing is None
+        is_resumed = is_resumed or not strict
         steps = self._server_steps()
         via_root = existing.via_root if existing else settings.via_root
         tables = list_tables(self._connection)
@@ -178,7 +180,8 @@ class Publication:
         elif self._is_ours(existing):
             steps += self._add_generated(existing, wanted, tables, may_run=True)
             if self._give_identities(existing, wanted, tables, published):
-                tables, published = list_tables(self._connection), self._published()
+                tables = list_tables(self._connection)
+                published = self._published()
                 wanted = self._wanted(tables, via_root)
             warnings += self._repair(wanted, tables, published)
             published = self._published()
@@ -197,7 +200,8 @@ class Publication:
             rights = self._read_rights([table for table in wanted if table.id in asked])
             (warnings if is_resumed and not steps else steps).extend(rights)
         had_all_tables = existing is not None and existing.has_all_tables
-        existing, published = self._existing(), self._published()
+        existing = self._existing()
+        published = self._published()
         captured = [table for table in wanted if table.id in published and settings.captures(table.id)]
         self._require_hidden_in_partitions(captured, tables)
         settings.gauges["captured_tables"] = len(captured)
@@ -206,7 +210,8 @@ class Publication:
             self.has_all_tables = had_all_tables or existing.has_all_tables
             if self._known is None and existing.has_all_tables and existing.is_created_by_connector:
                 self._trigger.keep_tables_writable()
-            has_updates, has_generated = existing.needs_identity, bool(existing.has_generated)
+            has_updates = existing.needs_identity
+            has_generated = bool(existing.has_generated)
             checks = KeyChecks(self._connection, settings, has_updates=has_updates, has_generated=has_generated)
             key_steps, advised = checks.steps(captured, published, is_resumed=is_resumed)
             required += key_steps
@@ -223,7 +228,8 @@ class Publication:
 
     def _require_hidden_in_partitions(self, captured: Sequence[Table], tables: Sequence[Table]) -> None:
         """Raise ConfigError if a column is masked or excluded for a partitioned table, but not for its partitions."""
-        settings, roots = self._settings, {table.oid: table.id for table in tables if table.is_partitioned}
+        settings = self._settings
+        roots = {table.oid: table.id for table in tables if table.is_partitioned}
         for table in captured if settings.masks or settings.columns.exclude else ():
             for column in table.columns if table.root in roots else ():
                 if setting := uncovered(settings, f"{roots[table.root]}.{column}", f"{table.id}.{column}"):
@@ -265,7 +271,8 @@ class Publication:
         Captured tables that may still get REPLICA IDENTITY FULL are kept. Return the SQL statements that the
         administrator still has to run.
         """
-        settings, existing = self._settings, self._existing()
+        settings = self._settings
+        existing = self._existing()
         if existing is None or not existing.is_created_by_connector:
             return []
         awaiting_full = {leaf.oid for leaf in _with_partitions(wanted, tables) if self._identities.may_set_full(leaf)}
@@ -286,7 +293,9 @@ class Publication:
             settings.counts["publication_repairs"] += 1
             logger.warning(
                 "%s has taken %s out of publication %s, because being published made UPDATE and DELETE fail%s",
-                *(settings.name, ", ".join(str(table.id) for table in unwritable), settings.publication),
+                settings.name,
+                ", ".join(str(table.id) for table in unwritable),
+                settings.publication,
                 ". The publication now lists its tables, and is no longer FOR ALL TABLES" * existing.has_all_tables,
             )
         return steps
@@ -322,7 +331,8 @@ class Publication:
             logger.warning(
                 "%s: %s is published only from now on, so its earlier changes produce no events. Its current rows "
                 "arrive as a snapshot; rows that were already deleted are not sent",
-                *(self._settings.name, table),
+                self._settings.name,
+                table,
             )
 
     def _report(self, steps: list[str]) -> None:
@@ -375,7 +385,8 @@ class Publication:
 
         Return the statements left to the administrator.
         """
-        settings, mode = self._settings, self._settings.publication_mode
+        settings = self._settings
+        mode = self._settings.publication_mode
         # Wait for a running pg_restore. It drops the publication at its start, and creates it again at its end.
         if self._connection.execute(_RESTORES).rowcount:
             raise ConnectionError(f"pg_restore is running in {settings.database}; the task continues when it has ended")

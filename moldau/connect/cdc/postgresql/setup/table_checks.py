@@ -15,7 +15,8 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 
 WITH_GENERATED = "publish_generated_columns = stored"
-STORED, VIRTUAL = "s", "v"
+STORED = "s"
+VIRTUAL = "v"
 
 _TABLES = """
 SELECT nspname, relname, format('%I.%I', nspname, relname), quote_ident(nspname), c.oid,

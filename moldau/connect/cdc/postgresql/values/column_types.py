@@ -30,7 +30,8 @@ from moldau.serialization.schemas.values import iso_date
 Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a value that the schema cannot hold
 
 _ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)
-_INT32_MAX, _INT64_MAX = 2**31 - 1, 2**63 - 1
+_INT32_MAX = 2**31 - 1
+_INT64_MAX = 2**63 - 1
 # The values that Debezium uses for `infinity` and `-infinity`.
 _INFINITE_TIMESTAMPS = {b"infinity": 9223372036825200000, b"-infinity": -9223372036832400000}
 _INFINITE_COUNTS = {b"infinity": _INT64_MAX, b"-infinity": -_INT64_MAX - 1}
@@ -218,7 +219,8 @@ class ColumnTypes:
 
     def _money(self) -> ColumnType:
         """Return the field schema and parser of the type `money`."""
-        settings, stored_scale = self._settings, self._money_scale
+        settings = self._settings
+        stored_scale = self._money_scale
         schema, convert = schemas.decimal(settings.decimal_mode, None, settings.money_digits)
         unit = Decimal(1).scaleb(-settings.money_digits)
 
@@ -305,7 +307,8 @@ def _time(mode: str, digits: int) -> ColumnType:
 
 def _timestamp(mode: str, digits: int) -> ColumnType:
     """Return the mapping of the type `timestamp` for a `time.precision.mode`."""
-    micros, infinite = temporal.timestamp_micros, _INFINITE_TIMESTAMPS
+    micros = temporal.timestamp_micros
+    infinite = _INFINITE_TIMESTAMPS
     if mode == "connect":
         return ColumnType(
             Schema("timestamp"), lambda text: infinite.get(text) or temporal.as_datetime(micros(text) // 1000)

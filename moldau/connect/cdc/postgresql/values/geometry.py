@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 _HAS_SRID = 0x20000000
-_POINT, _LINE_STRING, _POLYGON = 1, 2, 3
+_POINT = 1
+_LINE_STRING = 2
+_POLYGON = 3
 
 
 def _numbers(text: bytes) -> list[float]:
