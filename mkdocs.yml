@@ -59,6 +59,7 @@ nav:
           - changelog.md
   - Develop:
       - develop/clients.md
+      - develop/client-problems.md
       - develop/web.md
       - develop/platform.md
       - develop/cli.md
@@ -148,6 +149,7 @@ nav:
       - tenants/limits.md
   - Operate:
       - operate/deployment.md
+      - operate/sizing.md
       - operate/cluster.md
       - operate/balancing.md
       - operate/tiered-storage.md
@@ -212,6 +214,9 @@ nav:
           - Edits and rebuilds: reference/streams/rebuilds.md
       - SQL:
           - reference/sql/functions.md
+          - Tables and views: reference/sql/tables.md
+          - Joins: reference/sql/joins.md
+          - Ranking: reference/sql/ranking.md
           - reference/sql/view-types.md
           - reference/sql/keys.md
           - reference/sql/postgres.md
