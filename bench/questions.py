@@ -1,4 +1,4 @@
-"""The questions that `make bench` answers, and their targets.
+"""The questions that `make bench` answers, their targets, and the figures that the README shows.
 
 The rows that they name are the main rows. All other rows run only by name, and have no targets or stored figures.
 """
@@ -25,7 +25,6 @@ class Question(NamedTuple):
     figures: str
     target: float | None = None
     limit: float | None = None
-    in_readme: bool = False
     suffixes: tuple[str, ...] = ("",)
     further: tuple[Question, ...] = ()
 
@@ -44,20 +43,34 @@ class Question(NamedTuple):
         return None
 
 
+class Headline(NamedTuple):
+    """One line of the README's figures.
+
+    `figures` is a regular expression for the end of a figure's name. If it matches several figures of the row, the
+    README shows the one that is worst for Moldau.
+    """
+
+    text: str
+    row: str
+    figures: str
+
+    def matches(self, row: str, figure_name: str) -> bool:
+        return row == self.row and re.search(f"({self.figures})$", figure_name) is not None
+
+
 _LIVE_CASES = ("-count-1", "-count-12", "-count-48", "-join-1", "-join-12", "-join-48")
 
 QUESTIONS = (
-    Question("Broker start to first record", "start", "acknowledged record", 0.25, in_readme=True),
-    Question("Idle broker's memory", "start", "idle memory", 0.15, in_readme=True),
+    Question("Broker start to first record", "start", "acknowledged record", 0.25),
+    Question("Idle broker's memory", "start", "idle memory", 0.15),
     Question(
         "Single records, 10 or 100 connections",
         "small-10-page-cache",
         "rate",
         1.5,
-        in_readme=True,
         further=(Question("100 connections", "small-100-page-cache", "rate", 1.5),),
     ),
-    Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
+    Question("Single records, synced to disk", "small-10-synced", "rate", 5.0),
     Question(
         "An ordinary load, CPU and p99",
         "ordinary-load-2-groups",
@@ -87,8 +100,8 @@ QUESTIONS = (
     Question("Cold read of a tiered topic", "tiered-read-0-ms", "rate", 0.7),
     Question("Produce p99 during uploads", "tiered-produce-page-cache", "over that without tiering", limit=1.5),
     Question("Mirroring", "mirror", ": rate, (uncompressed|lz4)", 3.0),
-    Question("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second", 4.0, in_readme=True),
-    Question("PostgreSQL capture", "capture-postgresql", "rate", 2.0, in_readme=True),
+    Question("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second", 4.0),
+    Question("PostgreSQL capture", "capture-postgresql", "rate", 2.0),
     Question(
         "SQL, Parquet and Iceberg sinks",
         "connect-sql",
@@ -104,8 +117,8 @@ QUESTIONS = (
         further=(Question("Debezium's events", "connect-debezium", "rate per CPU second", 2.5),),
     ),
     Question("A program's run for one record", "streams-start", "Python|SQL", 3.0),
-    Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
-    Question("Word count", "streams-word-count", "words", 30.0, in_readme=True),
+    Question("Windowed count", "streams-count", "rate", 2.5),
+    Question("Word count", "streams-word-count", "words", 30.0),
     Question(
         "Live results, delay and CPU",
         "live-pathway",
@@ -123,11 +136,11 @@ QUESTIONS = (
         further=(Question("two processes", "live-two-processes", "p50", 4.0),),
     ),
     Question("One of 100 views, delay and CPU", "live-100-views", "p50|CPU", 1.5),
-    Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
+    Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
     Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
-    Question("A Python function with state", "streams-process", "bids", 5.0, in_readme=True),
-    Question("A view over captured tables", "views-orders", "snapshot|changes", 2.0, in_readme=True),
+    Question("A Python function with state", "streams-process", "bids", 5.0),
+    Question("A view over captured tables", "views-orders", "snapshot|changes", 2.0),
     Question(
         "Wider, ranking and larger views",
         "views",
@@ -138,12 +151,38 @@ QUESTIONS = (
     ),
     Question("The worst shape of input", "streams-shapes", "worst shape against its target", 1.0),
     Question("A dashboard's query", "sql-dashboard", "median", 2.0),
-    Question("Appending events, 1 writer", "events-append-1", "1 client", 1.0, in_readme=True),
-    Question("Appending events, 32 writers", "events-append-32", "32 clients", 6.0, in_readme=True),
+    Question("Appending events, 1 writer", "events-append-1", "1 client", 1.0),
+    Question("Appending events, 32 writers", "events-append-32", "32 clients", 6.0),
     Question("A projection of events", "projection-postgresql-event", "per event", 5.0),
     Question("Readers on 12 partitions, delay and CPU", "readers-12-partitions", "p50|CPU", 1.5),
 )
 MAIN_ROWS = frozenset(row for question in QUESTIONS for row in question.rows)
+
+# Each product that beats Moldau in a question needs a line here.
+HEADLINES = (
+    Headline("Broker start to first record", "start", "acknowledged record"),
+    Headline("Idle broker's memory", "start", "idle memory"),
+    Headline("Single records, page cache", "small-10-page-cache", "rate"),
+    Headline("Single records, synced to disk", "small-10-synced", "rate"),
+    Headline("Broker's CPU, 300 records/s on 48 partitions", "ordinary-load-2-groups", "broker CPU"),
+    Headline("Cold read of a tiered topic", "tiered-read-0-ms", "rate"),
+    Headline("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second"),
+    Headline("PostgreSQL capture", "capture-postgresql", "rate"),
+    Headline("SQL sink", "connect-sql", "rate"),
+    Headline("Live count on 12 partitions, median delay", "live-kafka-streams", "p50"),
+    Headline("Live join on 48 partitions, median delay", "live-pathway-join-48", "p50"),
+    Headline("Live join on 48 partitions, CPU", "live-pathway-join-48", "CPU"),
+    Headline("Backlog: windowed count", "streams-count", "rate"),
+    Headline("Backlog: word count", "streams-word-count", "words"),
+    Headline("Backlog: Nexmark, mean of five queries", "streams-nexmark", "geometric mean"),
+    Headline("Backlog: Nexmark with two processes", "streams-scaling", "geometric mean"),
+    Headline("Backlog: a Python function with state", "streams-process", "bids"),
+    Headline("Backlog: a view over captured tables", "views-orders", "snapshot|changes"),
+    Headline("Backlog: a view over wide rows, memory", "views-wide", "peak memory"),
+    Headline("A dashboard's query", "sql-dashboard", "median"),
+    Headline("Appending events, 1 writer", "events-append-1", "1 client"),
+    Headline("Appending events, 32 writers", "events-append-32", "32 clients"),
+)
 
 
 def empty_rounds(row: str, figure: Figure) -> Rounds:

@@ -1,7 +1,7 @@
 """Writes the figures of bench/results.json into the docs: `python -m bench.report`.
 
-The answers to `bench.questions` go to docs/internals/benchmarks.md and a few to the README, each between two marker
-lines. With `--all`, the command prints every figure instead.
+The answers to `bench.questions` go to docs/internals/benchmarks.md and its headlines to the README, each between two
+marker lines. With `--all`, the command prints every figure instead.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.chart import Bar, chart
-from bench.questions import MAIN_ROWS, QUESTIONS, Question
+from bench.questions import HEADLINES, MAIN_ROWS, QUESTIONS, Question
 
 ROOT = Path(__file__).parent.parent
 RESULTS = ROOT / "bench" / "results.json"
@@ -70,14 +70,22 @@ def page_figures(answered: Answers) -> str:
     ) + table(("Question and row", "Moldau", "Peer", "Ratio (spread)", "Target"), rows)
 
 
-def headlines(answered: Answers) -> str:
-    """Return the README's table."""
-    rows = [
-        (question.text, value(result, "moldau"), value(result, "peer"), peer_name(result), f"`{result['row']}`")
-        for question, result in answered.items()
-        if question.in_readme
-    ]
-    return table(("", "Moldau", "Peer", "Which peer", "Row"), rows)
+def headlines(results: Sequence[Result]) -> str:
+    """Return the README's two tables: where Moldau is ahead of its peer, and where it is behind."""
+    ahead: list[tuple[str, ...]] = []
+    behind: list[tuple[str, ...]] = []
+    for headline in HEADLINES:
+        figures = [result for result in results if headline.matches(result["row"], result["name"])]
+        if not figures:
+            continue
+        worst = min(figures, key=advantage)
+        line = (headline.text, value(worst, "moldau"), value(worst, "peer"), peer_name(worst), f"`{worst['row']}`")
+        if advantage(worst) > 1:
+            ahead.append(line)
+        else:
+            behind.append(line)
+    columns = ("Moldau", "Peer", "Which peer", "Row")
+    return table(("Moldau is ahead", *columns), ahead) + "\n\n" + table(("Moldau is behind", *columns), behind)
 
 
 def all_figures(results: Sequence[Result]) -> str:
@@ -142,9 +150,10 @@ def with_figures(page: str, figures: str) -> str:
 
 def pages() -> dict[Path, str]:
     """The pages as they should be for the stored results."""
-    answered = answers(json.loads(RESULTS.read_text()))
-    figures = {PAGE: page_figures, ROOT / "README.md": headlines}
-    texts = {path: with_figures(path.read_text(), render(answered)) for path, render in figures.items()}
+    results = json.loads(RESULTS.read_text())
+    answered = answers(results)
+    figures = {PAGE: page_figures(answered), ROOT / "README.md": headlines(results)}
+    texts = {path: with_figures(path.read_text(), text) for path, text in figures.items()}
     return {**texts, CHART: ratio_chart(answered)}
 
 

@@ -61,6 +61,30 @@ def test_every_question_has_a_stored_figure_and_all_come_from_one_commit():
     assert len({result["commit"] for result in results}) == 1, "run python -m bench --save --outdated"
 
 
+def test_the_readme_shows_the_worst_figure_of_a_headline_on_its_side():
+    slower = {**result("views-orders", 1, 2), "name": "x: SQL changes"}
+    faster = {**result("views-orders", 3, 2), "name": "x: SQL snapshot"}
+    ahead, behind = report.headlines([faster, slower, result("connect-sql", 5, 4)]).split("\n\n")
+    assert ahead.splitlines()[2:] == ["| SQL sink | 5 MB/s | 4 MB/s | Apache Kafka | `connect-sql` |"]
+    assert "| 1 MB/s | 2 MB/s | Apache Kafka | `views-orders` |" in behind
+
+
+def test_every_headline_has_a_stored_figure():
+    results = json.loads(report.RESULTS.read_text())
+    for headline in questions.HEADLINES:
+        assert any(headline.matches(result["row"], result["name"]) for result in results), headline
+
+
+def test_the_readme_names_every_product_that_beats_moldau_in_a_question():
+    results = json.loads(report.RESULTS.read_text())
+    compared = [result for result in results if result["target"] is not None]
+    winners = {result["against"] for result in compared if report.advantage(result) < 1}
+    baselines = {"importing its libraries", "only the view that changes", "the same on one partition", "the plain job"}
+    products = {winner for winner in winners - baselines if "Moldau" not in winner}
+    _, behind = report.headlines(results).split("\n\n")
+    assert {product for product in products if product not in behind} == set()
+
+
 def test_the_command_prints_every_stored_figure(capsys):
     report.main(["--all"])
     assert capsys.readouterr().out.count("\n| `") == len(json.loads(report.RESULTS.read_text()))
