@@ -52,7 +52,7 @@ class Projection:
             A version that skips any other previously applied type goes live with a warning.
         max_parked: How many events may be parked (set aside) before the run ends. If a handler fails, its event
             and the later events of that stream are parked, and other streams continue. 0 disables parking.
-        max_pipelined: Has no effect. It is accepted for programs of version 0.4.
+        max_pipelined: Has no effect. It is accepted so that existing programs keep working.
         max_pipelined_bytes: Has no effect either.
 
     Raises:

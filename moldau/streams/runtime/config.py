@@ -132,8 +132,8 @@ class StreamsConfig:
         "moldau.rounding",
         "auto",
         choices=("auto", "allow", "reject"),
-        doc="Whether SQL tables round a number that has more decimal places than its column. `auto` rounds, unless the "
-        "program's state comes from version 0.4 or earlier.",
+        doc="Whether SQL tables round a number that has more decimal places than its column. `auto` rounds, except in "
+        "an upgraded program that has always rejected such numbers.",
     )
     join_order: str = option(
         "moldau.sql.join.order",
@@ -146,7 +146,7 @@ class StreamsConfig:
         "moldau.sql.views.direct",
         True,
         doc="Whether a view with GROUP BY may use its aggregation's state, instead of storing its rows again in "
-        "`APP-VIEW-changelog` as version 0.5 does. The value at a program's first start applies until it is reset.",
+        "`APP-VIEW-changelog`. The value at a program's first start applies until it is reset.",
     )
 
     @property

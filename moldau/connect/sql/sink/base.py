@@ -112,8 +112,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         str,
         "auto",
         allowed=("auto", "allow", "reject"),
-        doc="What happens to a value that its column would round. `auto` rejects it, unless the sink was upgraded "
-        "directly from release 0.2, which always rounded.",
+        doc="What happens to a value that its column would round. `auto` rejects it, except in an upgraded sink "
+        "that has always rounded.",
     )
     removes_gone_rows = Setting(
         "moldau.reread.deletes",
