@@ -145,6 +145,7 @@ def test_grouping_by_the_key_allows_the_other_columns_of_its_table(shop, port):
     queries = [
         f"SELECT a.id, a.prefs, sum(b.cost) {joined} GROUP BY 1 HAVING a.cost > 1 ORDER BY a.s",
         f"SELECT b.code, count(*) {joined} GROUP BY b.id, b.prefs ORDER BY b.id",
+        f"SELECT to_jsonb(b) -> 'prefs', count(b.*) {joined} GROUP BY b.id ORDER BY b.id",
         f"SELECT s, n FROM (SELECT a.*, count(b.id) AS n {joined} GROUP BY a.id) counts ORDER BY id",
     ]
     assert_same(shop, port, queries)

@@ -8,7 +8,7 @@ from sqlglot import exp
 
 from moldau.sql.postgres.dialect.context import unchanged
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
-from moldau.sql.postgres.dialect.expressions import condition, number, resolved, translate, translate_node
+from moldau.sql.postgres.dialect.expressions import condition, listed_row, number, resolved, translate, translate_node
 from moldau.sql.postgres.dialect.groups import is_aggregate
 from moldau.sql.postgres.dialect.model import (
     DATE,
@@ -24,16 +24,16 @@ from moldau.sql.postgres.dialect.model import (
     UNKNOWN,
     Type,
     Value,
-    from_duckdb,
+    element_type,
     string,
     typed,
 )
-from moldau.sql.postgres.dialect.names import KEYWORD_FUNCTIONS, row_of, trim_function
+from moldau.sql.postgres.dialect.names import KEYWORD_FUNCTIONS, trim_function
 from moldau.sql.postgres.dialect.overloads import choose
 from moldau.sql.postgres.dialect.parsing import LAMBDA, excerpt, require_only
 from moldau.sql.postgres.dialect.predicates import as_json, comparable, one_of, operation, repeatable, unified
 from moldau.sql.postgres.dialect.rules.rejected import REJECTED
-from moldau.sql.postgres.dialect.scopes import Column, Scope
+from moldau.sql.postgres.dialect.scopes import Scope
 from moldau.sql.postgres.dialect.source_types import group_key, has_sort_key, sort_key
 from moldau.sql.postgres.dialect.table import RULES, VOLATILE, Call
 from moldau.sql.postgres.dialect.type_names import rounded_time
@@ -103,7 +103,7 @@ def _arguments(name: str, nodes: list[exp.Expr], scope: Scope) -> list[Value]:
     for node in nodes:
         if not isinstance(node, exp.Kwarg | exp.PropertyEQ):
             value = translate(node, scope)
-            reads_json = name.startswith("jsonb_") and name in RULES and not arguments and not value.fields
+            reads_json = name.startswith("jsonb_") and name in RULES and not arguments and not value.type.fields
             arguments.append(as_json(value) if reads_json else value)
         elif name in RULES and name != "unnest":
             raise unsupported(f"a named argument of {name}", "pass the arguments by position")
@@ -130,9 +130,13 @@ def _interval_arguments(nodes: list[exp.Expr], scope: Scope) -> list[Value]:
 def _call(node: exp.Anonymous | exp.Window | exp.Filter | exp.WithinGroup, scope: Scope) -> Value:
     if isinstance(node, exp.Anonymous) and node.name.lower() == "array" and len(node.expressions) == 1:
         return _array_of_query(node.expressions[0], scope)
+    if isinstance(node, exp.Anonymous) and node.name.lower() == "row" and node.expressions:
+        return listed_row(node.expressions, scope)
     call = read_call(node, scope)
     if isinstance(node, exp.Anonymous) and (value := _construct(call, scope)):
         return value
+    if call.name == "unnest" and len(call.arguments) == 1 and call.arguments[0].type.fields:
+        return Value(scope.bound(unchanged(call)).sql, element_type(call.arguments[0].type))
     if not has_rule(call):
         return scope.bound(unchanged(call))
     value, rule = scope.context.apply(call)
@@ -145,11 +149,6 @@ def _call(node: exp.Anonymous | exp.Window | exp.Filter | exp.WithinGroup, scope
     return Value(f"unnest({value})", element_type(value.type))
 
 
-def element_type(kind: Type) -> Type:
-    """Return the type of a list's elements, which may be arrays themselves."""
-    return kind.element or from_duckdb(kind.duckdb.removesuffix("[]"))
-
-
 def _construct(call: Call, scope: Scope) -> Value | None:
     """Translate what is written like a call, but is part of PostgreSQL's grammar. Return None for a real call."""
     match call.name, call.arguments:
@@ -159,8 +158,8 @@ def _construct(call: Call, scope: Scope) -> Value | None:
             return _extreme(call.name, unified(call.arguments, scope))
         case "nullif", [left, right]:
             return _nullif(left, right, scope)
-        case "row", [_, *_]:
-            return row_of([Column(f"f{index}", value) for index, value in enumerate(call.arguments, 1)])
+        case "array_to_json", [array] if array.type.fields:
+            return scope.context.call("to_json", array)
         case "grouping", _:
             return typed(call.aggregate("grouping", *call.arguments), INT4)
         case "current_timestamp" | "localtimestamp", [Value(literal=str(digits))] if digits.isdecimal():

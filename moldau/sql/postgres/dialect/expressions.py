@@ -21,8 +21,10 @@ from moldau.sql.postgres.dialect.model import (
     TEXT,
     UNKNOWN,
     Value,
+    element_type,
     string,
     typed,
+    with_fields,
 )
 from moldau.sql.postgres.dialect.names import field_of, resolve, row_of
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
@@ -81,10 +83,10 @@ def translate(node: exp.Expr, scope: Scope) -> Value:
         value = translate_node(node, scope)
         for level in scope.levels():
             value = level.grouped(value)
-        return value
+        return with_fields(value)
     if scope.groups and (key := scope.groups.get(translate_node(node, scope.ungrouped()).sql)):
-        return key
-    return translate_node(node, scope)
+        return with_fields(key)
+    return with_fields(translate_node(node, scope))
 
 
 @singledispatch
@@ -126,6 +128,16 @@ def array_of(items: list[Value], scope: Scope) -> Value:
     items = unified(items, scope)
     kind = items[0].type if items else TEXT
     return typed(f"[{', '.join(map(str, items))}]", kind.array())
+
+
+def listed_row(nodes: Sequence[exp.Expr], scope: Scope) -> Value:
+    """Translate a row that is written as a list of values, in which `table.*` stands for the table's columns."""
+    values: list[Value] = []
+    for node in nodes:
+        value = translate(node, scope)
+        is_expanded = isinstance(node, exp.Column) and node.is_star and value.fields
+        values += [field for _, field in value.fields] if is_expanded else [value]
+    return row_of([Column(f"f{index}", value) for index, value in enumerate(values, 1)])
 
 
 def _binary(node: exp.Expr, scope: Scope) -> Value:
@@ -342,7 +354,7 @@ def _array(node: exp.Array, scope: Scope) -> Value:
 
 @translate_node.register
 def _row(node: exp.Tuple, scope: Scope) -> Value:
-    return row_of([Column(f"f{index}", translate(item, scope)) for index, item in enumerate(node.expressions, 1)])
+    return listed_row(node.expressions, scope)
 
 
 @translate_node.register
@@ -350,7 +362,7 @@ def _struct(node: exp.Struct, scope: Scope) -> Value:
     if not all(isinstance(field, exp.PropertyEQ) for field in node.expressions):
         raise unsupported(excerpt(node))
     row = row_of([Column(field.name, translate(field.expression, scope)) for field in node.expressions])
-    return replace(row, fields=())
+    return Value(row.sql, replace(row.type, fields=()))
 
 
 @translate_node.register
@@ -366,7 +378,10 @@ def _subscript(node: exp.Bracket, scope: Scope) -> Value:
             raise unsupported(excerpt(node))
     indexes = [translate(index, scope) for index in nodes]
     if container.type.name in ("native", "text"):
-        return scope.bound(f"(({container})[{':'.join(map(str, indexes))}])")
+        part = scope.bound(f"(({container})[{':'.join(map(str, indexes))}])")
+        if container.fields or not container.type.fields:
+            return part
+        return Value(part.sql, element_type(container.type) if len(indexes) == 1 else container.type)
     if container.type.element:
         if isinstance(node.this, exp.Bracket) and node.this.find(exp.Slice):
             raise unsupported("a subscript with several dimensions", "put the slice in parentheses")

@@ -12,6 +12,7 @@ from functools import cache
 import duckdb
 from sqlglot import exp
 
+from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.dialect.model import Value
 from moldau.sql.postgres.dialect.predicates import repeatable
 from moldau.sql.postgres.dialect.scopes import Column, select_list
@@ -55,7 +56,11 @@ def combined_by_keys(keyword: str, left: str, right: str, columns: Sequence[Colu
 def _grouped_value(key: Value) -> Value:
     """Return the value of a key in the grouped rows. It is NULL in a grouping set that lacks the key."""
     if has_group_key(key):
+        if "unnest(" in key.sql and "SELECT " not in key.sql:
+            raise unsupported(f"grouping by a set of {key.type.name} in the select list", "call the function in FROM")
         return Value(_from_any_row(repeatable(key), key.sql), key.type)
+    if key.fields:  # the fields must be read from the grouped row, and not from the table
+        return Value(key.sql, key.type)
     return replace(key, quotient_of=None, text=_from_any_row(key, key.text)) if key.text else key
 
 

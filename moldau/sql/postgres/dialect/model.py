@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from moldau.client.views.captured_tables import SourceType
 from moldau.sql.syntax import string_literal
@@ -24,6 +24,7 @@ class Type:
         is_padded: Whether a numeric may have more or fewer trailing zeros than it has in PostgreSQL.
         source: The type in a captured database, if its values are held as text but do not behave like text.
         has_mixed_lengths: Whether the values of a char(n) may be padded to different lengths.
+        fields: The names and types of the fields, if this is a row of PostgreSQL or an array of such rows.
     """
 
     name: str
@@ -34,11 +35,12 @@ class Type:
     is_padded: bool = False
     source: SourceType | None = None
     has_mixed_lengths: bool = False
+    fields: tuple[tuple[str, Type], ...] = ()
 
     def array(self) -> Type:
         """Return the type of an array whose elements have this type."""
         if self.element or self.name == "native":
-            return Type("native", f"{self.duckdb}[]")
+            return Type("native", f"{self.duckdb}[]", fields=self.fields)
         return Type(f"{self.name}[]", f"{self.duckdb}[]", self)
 
 
@@ -108,6 +110,12 @@ def from_duckdb(name: str) -> Type:
     return _BY_DUCKDB_NAME.get(name) or Type("native", name)
 
 
+def element_type(kind: Type) -> Type:
+    """Return the type of a list's elements, which may be rows or arrays."""
+    name = kind.duckdb.removesuffix("[]")
+    return replace(kind, duckdb=name) if kind.fields else kind.element or from_duckdb(name)
+
+
 @dataclass(frozen=True)
 class Value:
     """A translated expression.
@@ -119,7 +127,7 @@ class Value:
         is_null: Whether it is the constant NULL.
         parameter: The number of the parameter, if a query is described and the value is not known yet.
         fields: The names and values of the fields, if it is a row.
-        presence: If it is a table's whole row, SQL that is true if the row exists. After an outer join it can be NULL.
+        presence: For a row that is not written as a list of values, SQL that is true, or NULL if the row is NULL.
         quotient_of: The dividend and the divisor, if it is a quotient of numerics.
         text: SQL for PostgreSQL's text of a numeric whose decimal places vary, if that text can be computed.
     """
@@ -157,8 +165,19 @@ def exact_text(value: Value) -> str:
 
 
 def if_present(row: Value, sql: str) -> str:
-    """Return SQL that is NULL where an outer join has found no row, and otherwise is `sql`."""
+    """Return SQL that is NULL if a row is NULL, as after an outer join, and otherwise is `sql`."""
     return sql if row.presence in ("", "true") else f"(CASE WHEN {row.presence} THEN {sql} END)"
+
+
+def with_fields(value: Value) -> Value:
+    """Return a row with its `fields`, which only its type still has after a subquery or a function."""
+    if value.fields or not value.type.fields or value.type.duckdb.endswith("]"):
+        return value
+    fields = [
+        (name, with_fields(Value(f"struct_extract_at({value}, {position})", kind)))
+        for position, (name, kind) in enumerate(value.type.fields, 1)
+    ]
+    return Value(value.sql, value.type, fields=tuple(fields), presence=f"nullif({value} IS NOT NULL, false)")
 
 
 def adopted(sql: str, duckdb_type: str) -> Value:

@@ -84,7 +84,8 @@ def row_of(columns: Sequence[Column]) -> Value:
     fields = [(name, column.value) for name, column in zip(distinct_names(columns), columns, strict=True)]
     values = ", ".join(f"{name} := {value}" for name, value in fields)
     types = ", ".join(f"{name} {value.type.duckdb}" for name, value in fields)
-    return Value(f"struct_pack({values})", Type("native", f"STRUCT({types})"), fields=tuple(columns))
+    kind = Type("native", f"STRUCT({types})", fields=tuple((name, value.type) for name, value in columns))
+    return Value(f"struct_pack({values})", kind, fields=tuple(columns))
 
 
 def trim_function(node: exp.Expr) -> str:

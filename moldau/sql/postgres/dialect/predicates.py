@@ -67,6 +67,9 @@ def unified(values: Sequence[Value], scope: Scope) -> list[Value]:
     """Convert values to their common type. DuckDB chooses it if one of them has a type that PostgreSQL lacks."""
     if all(value.type.name != "native" for value in values):
         return scope.context.unify(values)
+    types = {value.type for value in values if value.type != UNKNOWN}
+    if len(types) == 1 and (kind := types.pop()).fields:
+        return [Value(value.sql, kind) for value in values]
     kind = scope.bound(
         f"coalesce({', '.join(f'CAST(NULL AS {value.type.duckdb})' for value in values if not value.is_null)})"
     ).type

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from sqlglot import exp
 
-from moldau.sql.postgres.dialect.calls import element_type, has_rule, read_call
+from moldau.sql.postgres.dialect.calls import has_rule, read_call
 from moldau.sql.postgres.dialect.context import unchanged
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.expressions import condition, resolved
-from moldau.sql.postgres.dialect.model import INT8, Value, adopted
+from moldau.sql.postgres.dialect.model import INT8, Value, adopted, element_type
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
 from moldau.sql.postgres.dialect.predicates import junction, operation, unified
 from moldau.sql.postgres.dialect.scopes import (

@@ -49,7 +49,7 @@ def translate(
     values = {number: parameter_value(number, parameter, context) for number, parameter in parameters.items()}
     scope = Scope(Binding(context, values, describe, translate_query, origins))
     query = scope.query(tree)
-    if any(column.value.fields for column in query.columns):
+    if any(column.value.type.fields for column in query.columns):
         raise unsupported("a row as a result column", "select its fields, or use to_json")
     columns = references("pg_rows", [Column(name, resolved(value, scope)) for name, value in query.columns])
     outputs = [Column(name, _output(value, context)) for name, value in columns]

@@ -138,3 +138,12 @@ WITH RECURSIVE t (n, i) AS (SELECT 100::numeric, 1 UNION ALL SELECT n * 1.05, i 
 WITH RECURSIVE t (n, i) AS (SELECT 0::numeric, 1 UNION ALL SELECT n + coalesce(price, 0), i + 1 FROM t JOIN orders ON id = i) SELECT * FROM t
 WITH RECURSIVE t (n) AS (SELECT 100.0 UNION SELECT round(n / 3, 2) FROM t WHERE n > 1) SELECT * FROM t
 SELECT note::varchar, note::varchar(3), tags::varchar[], CAST(id AS character varying), NULL::varchar, coalesce(note::varchar, 'a') FROM orders
+SELECT row_to_json(ROW(c.*))::text, to_json((c.*, 1))::text, to_json(ROW(c, 1))::text FROM customers c
+SELECT to_json(x)::text, x IS NULL, x IS NOT NULL, (x).price::text, to_jsonb(r) FROM (SELECT o AS x FROM customers c LEFT JOIN orders o ON o.customer_id = c.id) r
+SELECT array_to_json(array_agg(o ORDER BY id))::text, jsonb_build_array(array_agg(o ORDER BY id)) FROM orders o
+SELECT to_json(CASE WHEN paid THEN o END)::text, to_json(lag(o) OVER (ORDER BY id))::text, to_json((SELECT p FROM orders p WHERE p.id = o.id + 1))::text FROM orders o
+SELECT row_to_json(c)::text, count(*) FROM orders o LEFT JOIN customers c ON c.id = o.customer_id GROUP BY c
+SELECT jsonb_agg(coalesce(price, 0) ORDER BY id)::text FROM orders
+SELECT to_json(a[1])::text, to_json(a[1:2])::text, to_json(x)::text, to_json(unnest(a))::text FROM (SELECT array_agg(o ORDER BY id) a FROM orders o WHERE id < 4) t, unnest(a) x
+SELECT abs(coalesce(price, 0))::text, (-coalesce(price, 0))::text, sum(coalesce(price, 1)) OVER (ORDER BY id ROWS 1 PRECEDING)::text FROM orders
+SELECT quantity, sum(CASE WHEN paid THEN price ELSE 0 END)::text, avg(coalesce(rate, 0))::text FROM orders GROUP BY 1

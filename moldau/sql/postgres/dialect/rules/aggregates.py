@@ -17,7 +17,7 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.rules.intervals import interval_of, interval_parts
-from moldau.sql.postgres.dialect.rules.numerics import INEXACT, digits_of
+from moldau.sql.postgres.dialect.rules.numerics import INEXACT, SCALE_MAX, digits_of
 from moldau.sql.postgres.dialect.source_types import group_key, has_group_key, has_sort_key, sort_key, sorted_list
 from moldau.sql.postgres.dialect.table import Call, checked, fill, rule, same
 
@@ -69,12 +69,15 @@ def _float_statistic(call: Call) -> str:
 @rule("sum(int8|numeric) -> numeric", "sum(interval) -> interval")
 def _sum(call: Call) -> Value:
     [value] = call.arguments
-    if value.type != INTERVAL:
-        return typed(
-            call.aggregate("sum", value), numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded)
-        )
-    _reject_distinct(call)
-    return interval_of(*(call.aggregate("sum", part) for part in interval_parts(value)))
+    if value.type == INTERVAL:
+        _reject_distinct(call)
+        return interval_of(*(call.aggregate("sum", part) for part in interval_parts(value)))
+    total = typed(call.aggregate("sum", value), numeric(DIGITS_MAX, value.type.scale, is_padded=value.type.is_padded))
+    if not value.text or value.type.scale >= SCALE_MAX or call.is_distinct:
+        return total
+    # A sum has the most decimal places that any of its terms has.
+    places = call.aggregate("max", f"length(split_part({value.text}, '.', 2))::INTEGER")
+    return replace(total, text=f"py_round({digits_of(total)}, {places}, false)")
 
 
 @rule(f"avg({_EXACT}) -> numeric", "avg(interval) -> interval")

@@ -6,7 +6,17 @@ import re
 
 from moldau.sql.postgres.dialect.errors import mismatch, unsupported
 from moldau.sql.postgres.dialect.formats.json_text import dump
-from moldau.sql.postgres.dialect.model import BOOL, INTEGERS, JSON, JSONB, TEXT, Value, if_present
+from moldau.sql.postgres.dialect.model import (
+    BOOL,
+    INTEGERS,
+    JSON,
+    JSONB,
+    TEXT,
+    Value,
+    element_type,
+    if_present,
+    with_fields,
+)
 from moldau.sql.postgres.dialect.rules.arrays import collected, item_of
 from moldau.sql.postgres.dialect.source_types import printed
 from moldau.sql.postgres.dialect.table import Call, Context, python_function, rule
@@ -37,14 +47,14 @@ def _build_object(call: Call) -> str:
 @rule("json_agg(any) -> json", "jsonb_agg(any) -> jsonb")
 def _aggregate_array(call: Call) -> str:
     [value] = call.arguments
-    if value.fields:
-        if call.is_distinct:
-            raise unsupported(f"{call.name} of DISTINCT rows", "use SELECT DISTINCT in a subquery")
+    if value.fields and call.is_distinct:
+        raise unsupported(f"{call.name} of DISTINCT rows", "use SELECT DISTINCT in a subquery")
+    if value.fields or (value.text and not call.is_distinct):
         items = collected(call, _item(call.context, value))
     else:
         item = _item(call.context, Value("pg_value", value.type))
         items = f"list_transform({collected(call, value)}, lambda pg_value: {item})"
-    if value.fields or value.type.element:
+    if value.type.fields or value.type.element:
         line = "if(pg_index > 1 AND pg_item <> 'null', chr(10) || ' ', '') || pg_item"
         items = f"list_transform({items}, lambda pg_item, pg_index: {line})"
     return _result(call, _enclosed("[", items, ", ", "]"))
@@ -88,11 +98,15 @@ def _result(call: Call, text: str) -> str:
 
 def _encoded(context: Context, value: Value) -> str:
     """Return SQL for the JSON text of a value. That text is NULL if the value is NULL."""
+    value = with_fields(value)
     if value.fields:
         members = [f"{string_literal(dump(name))} || ':' || {_item(context, field)}" for name, field in value.fields]
         return if_present(value, _enclosed("{", _list(members), ",", "}"))
     if value.type.element:
         return _enclosed("[", f"list_transform({value}, lambda pg_item: {_item(context, item_of(value))})", ",", "]")
+    if value.type.fields:
+        row = Value("pg_row", element_type(value.type))
+        return _enclosed("[", f"list_transform({value}, lambda pg_row: {_item(context, row)})", ",", "]")
     if value.type.name == "native":
         return f"to_json({value})::VARCHAR"
     if value.type.is_padded and not value.text:  # PostgreSQL's number of trailing zeros is unknown, so none are written

@@ -48,7 +48,7 @@ for _group in (INTEGERS, (FLOAT4, FLOAT8)):
 for _name in ("%", "mod", "&", "|"):
     rule(f"{_name}({_INTEGER}, $1) -> $1")(_arithmetic)
 for _name in ("-", "+", "abs"):
-    same(f"{_name}({_INTEGER}|{_FLOAT}|numeric) -> $1")
+    same(f"{_name}({_INTEGER}|{_FLOAT}) -> $1")
 for _name in ("ceil", "ceiling", "floor", "trunc", "sign", "cbrt", "radians", "atan", "sinh", "cosh", "tanh", "asinh"):
     same(f"{_name}(float8) -> float8")
 for _name in ("sin", "cos", "tan"):

@@ -92,6 +92,14 @@ def _divide(call: Call) -> Value:
     return replace(_with_text(typed(quotient, INEXACT), "/", left, right), quotient_of=(left, right))
 
 
+@rule("-(numeric) -> numeric", "+(numeric) -> numeric", "abs(numeric) -> numeric")
+def _with_sign(call: Call) -> Value:
+    [value] = call.arguments
+    templates = {"-": "py_arithmetic('0', '-', {0})", "+": "{0}", "abs": "ltrim({0}, '-')"}
+    text = templates[call.name].format(value.text) if value.text else ""
+    return replace(typed(unchanged(call), value.type), text=text)
+
+
 @rule("div(numeric, numeric) -> numeric")
 def _whole_quotient(call: Call) -> Value:
     return _divided_units("{0} // {1}", call.context, *call.arguments)
