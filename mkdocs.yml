@@ -178,6 +178,7 @@ nav:
           - OpenTelemetry settings: reference/opentelemetry.md
           - Apply: reference/apply.md
           - Operations: reference/operations.md
+          - Tiered storage: reference/tiered-storage.md
           - Mirrors: reference/mirrors.md
           - Security: reference/security.md
           - Tenants: reference/tenants.md
