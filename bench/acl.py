@@ -16,12 +16,12 @@ def main() -> int:
     acls = [
         AclBinding(
             AclResourceType.TOPIC,
-            f"t{n}",
-            PatternType(3 + n % 2),
-            f"User:u{n % 50}",
-            "*",
-            AclOperation.READ,
-            AclPermissionType.ALLOW,
+            name=f"t{n}",
+            pattern=PatternType(3 + n % 2),
+            principal=f"User:u{n % 50}",
+            host="*",
+            operation=AclOperation.READ,
+            permission=AclPermissionType.ALLOW,
         )
         for n in range(ENTRIES)
     ]

@@ -32,8 +32,8 @@ def chart(bars: Sequence[Bar]) -> str:
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {bottom + 8}" font-family="sans-serif"'
         ' font-size="12" fill="#111827">',
         '<rect width="100%" height="100%" fill="#fff"/>',
-        _stroke(14, 26, 18, _BLUE) + _text(30, 22, "target met", "start"),
-        _stroke(114, 126, 18, _ORANGE) + _text(130, 22, "target missed", "start"),
+        _stroke(start=14, end=26, y=18, color=_BLUE) + _text(30, 22, "target met", "start"),
+        _stroke(start=114, end=126, y=18, color=_ORANGE) + _text(130, 22, "target missed", "start"),
         _text(_x(1) - 8, 22, "← the peer is better", "end") + _text(_x(1) + 8, 22, "Moldau is better →", "start"),
     ]
     for tick in _TICKS:

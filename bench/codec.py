@@ -62,14 +62,16 @@ class Slice:
 
 def received(key: int, version: int, body: bytes) -> tuple[memoryview, int, int]:
     """A request as a session sees it: inside a receive buffer, after its size prefix."""
-    frame = request_frame(key, version, 7, "rdkafka", body, APIS[key].flexible_request(version))
+    frame = request_frame(
+        key, version, correlation_id=7, client_id="rdkafka", body=body, flexible=APIS[key].flexible_request(version)
+    )
     return memoryview(bytearray(b"?" * 32 + frame + b"?" * 32)), 36, 32 + len(frame)
 
 
 def produce(version: int) -> Callable[[], object]:
     by_id = version >= 13
     name, topic_id = ("", TOPIC_ID) if by_id else (TOPIC, bytes(16))
-    batch = build_batch([Record(0, 1_700_000_000_000, None, b"v" * 100)])
+    batch = build_batch([Record(offset=0, timestamp=1_700_000_000_000, key=None, value=b"v" * 100)])
     topics = [TopicProduceData(name, topic_id, [PartitionProduceData(3, batch)])]
     body = codec.encoder(ProduceRequest, version)(ProduceRequest(None, -1, 30_000, topics))
     buffer, start, end = received(0, version, body)

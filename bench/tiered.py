@@ -275,7 +275,16 @@ def _with_segments(manifest: Manifest, count: int) -> Manifest:
         key = b64encode(os.urandom(60)).decode()
         checksum = 2**32 - 1
         return RemoteSegment(
-            name, offset, offset + records, GIB, now_ms, now_ms, checksum, checksum, topic_id, f"key-1:{key}"
+            name,
+            offset,
+            end_offset=offset + records,
+            size=GIB,
+            max_timestamp=now_ms,
+            uploaded_ms=now_ms,
+            index_crc32c=checksum,
+            anchor=checksum,
+            producers_of=topic_id,
+            key=f"key-1:{key}",
         )
 
     return replace(manifest, epochs=((0, 0),), segments=tuple(map(segment, range(0, count * records, records))))

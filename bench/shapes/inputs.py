@@ -95,7 +95,9 @@ def block_of(shape: Shape, encode: Callable[[WrittenPayment], bytes]) -> Block:
             value = shape.rare_values[number % _RARELY]
         else:
             paid = datetime(2026, 1, 1, 10, 0, number % 60, tzinfo=UTC)
-            value = encode(WrittenPayment(number, region, status, cents, f"{cents}.00", paid))
+            value = encode(
+                WrittenPayment(id=number, region=region, status=status, cents=cents, price=f"{cents}.00", paid=paid)
+            )
             counts[region] += status == "paid"
             totals[region] += cents * (status == "paid")
         trace = b"00-%032x-%016x-01" % (chance.getrandbits(128), chance.getrandbits(64))

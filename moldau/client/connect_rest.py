@@ -297,13 +297,13 @@ def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStat
         for task in status.get("tasks") or ()
     ]
     return ConnectorStatus(
-        status["name"],
-        info.get("type") or status.get("type") or "",
-        connector["state"],
-        connector.get("worker_id") or "",
-        tuple(sorted(tasks, key=lambda task: task.id)),
-        info.get("config") or {},
-        connector.get("trace") or "",
+        name=status["name"],
+        kind=info.get("type") or status.get("type") or "",
+        state=connector["state"],
+        worker=connector.get("worker_id") or "",
+        tasks=tuple(sorted(tasks, key=lambda task: task.id)),
+        config=info.get("config") or {},
+        trace=connector.get("trace") or "",
     )
 
 
@@ -312,15 +312,15 @@ def _check(answer: Mapping[str, Any]) -> SettingCheck:
     value = answer["value"]
     definition = answer.get("definition") or {}
     return SettingCheck(
-        value["name"],
-        value.get("value"),
-        tuple(map(str, value.get("errors") or ())),
-        bool(definition.get("required")),
-        definition.get("type") or "STRING",
-        definition.get("default_value"),
-        definition.get("documentation") or "",
-        definition.get("group") or "",
-        tuple(map(str, value.get("recommended_values") or ())),
+        name=value["name"],
+        value=value.get("value"),
+        errors=tuple(map(str, value.get("errors") or ())),
+        required=bool(definition.get("required")),
+        kind=definition.get("type") or "STRING",
+        default=definition.get("default_value"),
+        documentation=definition.get("documentation") or "",
+        group=definition.get("group") or "",
+        choices=tuple(map(str, value.get("recommended_values") or ())),
     )
 
 

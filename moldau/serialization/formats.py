@@ -127,7 +127,14 @@ def _msgpack_number(value: Any) -> Any:
 
 def _binary(name: str, description: str, show: Callable[[bytes], str], parse: Callable[[bytes], bytes]) -> DataFormat:
     """Create a format for raw bytes, which `show` displays and `parse` reads from typed text."""
-    return DataFormat(name, description, _same, lambda value: bytes(_expect(value, bytes, bytearray)), show, parse)
+    return DataFormat(
+        name,
+        description,
+        _decode=_same,
+        _encode=lambda value: bytes(_expect(value, bytes, bytearray)),
+        _to_json=show,
+        _from_text=parse,
+    )
 
 
 def _number(name: str, code: str, kind: type) -> DataFormat:
@@ -164,7 +171,14 @@ def _number(name: str, code: str, kind: type) -> DataFormat:
         return encode(value)
 
     what = "integer" if kind is int else "floating-point number"
-    return DataFormat(name, f"A {layout.size * 8}-bit {what}, big-endian", decode, encode, show, parse)
+    return DataFormat(
+        name,
+        description=f"A {layout.size * 8}-bit {what}, big-endian",
+        _decode=decode,
+        _encode=encode,
+        _to_json=show,
+        _from_text=parse,
+    )
 
 
 def _shortest_float(value: float, data: bytes) -> float:
@@ -195,21 +209,21 @@ def _decode_uuid(data: bytes) -> uuid.UUID:
 
 _TABLE: Final = (
     DataFormat(
-        "json",
-        "JSON without a schema",
-        msgspec.json.decode,
-        _encode_json,
-        exact_json.loads,
-        _valid_json,
+        name="json",
+        description="JSON without a schema",
+        _decode=msgspec.json.decode,
+        _encode=_encode_json,
+        _to_json=exact_json.loads,
+        _from_text=_valid_json,
         is_structured=True,
     ),
     DataFormat(
-        "text",
-        "UTF-8 text",
-        bytes.decode,
-        lambda value: _expect(value, str).encode(),
-        bytes.decode,
-        lambda text: text.decode().encode(),
+        name="text",
+        description="UTF-8 text",
+        _decode=bytes.decode,
+        _encode=lambda value: _expect(value, str).encode(),
+        _to_json=bytes.decode,
+        _from_text=lambda text: text.decode().encode(),
     ),
     _binary("bytes", "The bytes as they are", _json_value, _same),
     _binary("hex", "Bytes as hexadecimal digits", bytes.hex, lambda text: bytes.fromhex(text.decode())),
@@ -220,28 +234,28 @@ _TABLE: Final = (
     _number("float", "f", float),
     _number("double", "d", float),
     DataFormat(
-        "boolean",
-        "One byte, 0 or 1",
-        _decode_boolean,
-        lambda value: bytes([_expect(value, bool)]),
-        _decode_boolean,
-        _parse_boolean,
+        name="boolean",
+        description="One byte, 0 or 1",
+        _decode=_decode_boolean,
+        _encode=lambda value: bytes([_expect(value, bool)]),
+        _to_json=_decode_boolean,
+        _from_text=_parse_boolean,
     ),
     DataFormat(
-        "uuid",
-        "A UUID as text",
-        _decode_uuid,
-        lambda value: str(_expect(value, uuid.UUID)).encode(),
-        lambda data: str(_decode_uuid(data)),
-        lambda text: str(_decode_uuid(text.strip())).encode(),
+        name="uuid",
+        description="A UUID as text",
+        _decode=_decode_uuid,
+        _encode=lambda value: str(_expect(value, uuid.UUID)).encode(),
+        _to_json=lambda data: str(_decode_uuid(data)),
+        _from_text=lambda text: str(_decode_uuid(text.strip())).encode(),
     ),
     DataFormat(
-        "msgpack",
-        "MessagePack",
-        msgspec.msgpack.decode,
-        msgspec.msgpack.encode,
-        lambda data: _json_value(msgspec.msgpack.decode(data)),
-        lambda text: msgspec.msgpack.encode(exact_json.loads(text), enc_hook=_msgpack_number),
+        name="msgpack",
+        description="MessagePack",
+        _decode=msgspec.msgpack.decode,
+        _encode=msgspec.msgpack.encode,
+        _to_json=lambda data: _json_value(msgspec.msgpack.decode(data)),
+        _from_text=lambda text: msgspec.msgpack.encode(exact_json.loads(text), enc_hook=_msgpack_number),
         is_structured=True,
     ),
     DataFormat("avro", "Avro, with a schema in the registry", schema_type="AVRO", is_structured=True),

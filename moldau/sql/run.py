@@ -106,7 +106,12 @@ class QueryRun(ScanReport):
         topics = self.snapshots.topics
         if name not in topics:
             topics |= take_snapshots(
-                self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self, listed
+                connection=self._with_live_servers_first,
+                name=name,
+                may_use=self.snapshots.is_missing,
+                limits=self.limits,
+                report=self,
+                listed=listed,
             )
         if topics[name].taken_s > min(snapshot.taken_s for snapshot in topics.values()):
             self.warn(

@@ -404,7 +404,14 @@ class TestDriver:
             formats = self._new_formats()
             fetch = partial(_fetch, formats)
             storage = MemoryStorage(
-                self._partitions, self._log, self._write, fetch, offsets, self._routes, manifest, self._sent
+                self._partitions,
+                self._log,
+                writer=self._write,
+                fetch_schemas=fetch,
+                offsets=offsets,
+                routes=self._routes,
+                stored=manifest,
+                sent=self._sent,
             )
             self._clock.now_ms = self.now_ms
             self._manifest = editor.prepare(

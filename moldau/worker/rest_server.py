@@ -316,7 +316,16 @@ class _RestApplication:
             body = await _read_body(incoming) if has_unread_body else b""
             has_unread_body = False
             pairs = parse_qsl(query, keep_blank_values=True)
-            request = RestRequest(parameters, dict(pairs), body, pairs, headers, method, target, self._json_depth_max)
+            request = RestRequest(
+                path=parameters,
+                query=dict(pairs),
+                body=body,
+                query_pairs=pairs,
+                headers=headers,
+                method=method,
+                target=target,
+                json_depth_max=self._json_depth_max,
+            )
             reply = await self.threads.run(lambda: _encoded(handler(request)))
         except RestError as error:
             reply = _error_reply(error.status, str(error))

@@ -85,17 +85,34 @@ def test_a_team_sees_only_the_connectors_of_its_topics() -> None:
         "other": {"topic": "b"},
         "any": {"topics.regex": "."},
     }
-    every = [ConnectorStatus(name, "sink", "RUNNING", "", (), config) for name, config in configs.items()]
-    topics = (TopicDescription("a", "", False, ()),)
-    team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << AclOperation.DESCRIBE))
+    every = [
+        ConnectorStatus(name, kind="sink", state="RUNNING", worker="", tasks=(), config=config)
+        for name, config in configs.items()
+    ]
+    topics = (TopicDescription("a", id="", internal=False, partitions=()),)
+    team, admin = (
+        ClusterState(id="", controller=0, brokers=(), topics=topics, operations=bits)
+        for bits in (0, 1 << AclOperation.DESCRIBE)
+    )
     assert [each.name for each in visible_connectors(every, team)] == ["own"]
     assert visible_connectors(every, admin) == every
 
 
 def test_reading_a_topic_does_not_show_the_connectors_of_other_teams() -> None:
     every = [
-        ConnectorStatus("blue.source", "source", "RUNNING", "", (), {"topic": "public"}),
-        *(ConnectorStatus(name, "sink", "RUNNING", "", (), {"topics": "public"}) for name in ("blue.sink", "red.sink")),
+        ConnectorStatus(
+            name="blue.source", kind="source", state="RUNNING", worker="", tasks=(), config={"topic": "public"}
+        ),
+        *(
+            ConnectorStatus(name, kind="sink", state="RUNNING", worker="", tasks=(), config={"topics": "public"})
+            for name in ("blue.sink", "red.sink")
+        ),
     ]
-    red = ClusterState("", 0, (), (TopicDescription("public", "", False, (), 1 << AclOperation.READ),), operations=0)
+    red = ClusterState(
+        id="",
+        controller=0,
+        brokers=(),
+        topics=(TopicDescription("public", id="", internal=False, partitions=(), operations=1 << AclOperation.READ),),
+        operations=0,
+    )
     assert [each.name for each in visible_connectors(every, red, {"connect-red.sink"})] == ["red.sink"]

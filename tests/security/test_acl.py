@@ -77,7 +77,15 @@ def test_access_to_one_resource_implies_access_to_some_resource(
 def entry(
     name: str, pattern: PatternType, permission: AclPermissionType, operation: AclOperation = AclOperation.WRITE
 ) -> AclBinding:
-    return AclBinding(AclResourceType.TOPIC, name, pattern, "User:alice", "*", operation, permission)
+    return AclBinding(
+        AclResourceType.TOPIC,
+        name,
+        pattern,
+        principal="User:alice",
+        host="*",
+        operation=operation,
+        permission=permission,
+    )
 
 
 def some(*acls: AclBinding) -> bool:

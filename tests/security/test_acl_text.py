@@ -28,13 +28,13 @@ def acls(draw: st.DrawFn) -> AclBinding:
     kind = draw(st.sampled_from(RESOURCE_TYPES))
     cluster = kind == AclResourceType.CLUSTER
     return AclBinding(
-        kind,
-        CLUSTER_NAME if cluster else draw(NAMES),
-        PatternType.LITERAL if cluster else draw(st.sampled_from([PatternType.LITERAL, PatternType.PREFIXED])),
-        f"User:{draw(NAMES)}",
-        draw(st.just("*") | NAMES),
-        draw(st.sampled_from(OPERATIONS)),
-        draw(st.sampled_from(PERMISSIONS)),
+        resource=kind,
+        name=CLUSTER_NAME if cluster else draw(NAMES),
+        pattern=PatternType.LITERAL if cluster else draw(st.sampled_from([PatternType.LITERAL, PatternType.PREFIXED])),
+        principal=f"User:{draw(NAMES)}",
+        host=draw(st.just("*") | NAMES),
+        operation=draw(st.sampled_from(OPERATIONS)),
+        permission=draw(st.sampled_from(PERMISSIONS)),
     )
 
 
@@ -60,10 +60,10 @@ def test_the_cluster_has_one_name() -> None:
         AclResourceType.CLUSTER,
         CLUSTER_NAME,
         PatternType.LITERAL,
-        "User:*",
-        "10.0.0.1",
-        AclOperation.ALL,
-        AclPermissionType.DENY,
+        principal="User:*",
+        host="10.0.0.1",
+        operation=AclOperation.ALL,
+        permission=AclPermissionType.DENY,
     )
 
 

@@ -10,18 +10,61 @@ from moldau.core.placement.status import BalancerStatus, BrokerLoad, MoveStatus
 
 GB = 10**9
 BROKERS = [
-    BrokerLoad(1, "eu-west-1a", "active", False, 1200, 400, 850 * GB, 12_000_000, 1000 * GB, 860 * GB),
-    BrokerLoad(2, "eu-west-1b", "active", False, 10, 0, 0, 0),
-    BrokerLoad(3, "eu-west-1c", "down", False, 1200, 0, heal_in_ms=600_000),
+    BrokerLoad(
+        id=1,
+        rack="eu-west-1a",
+        state="active",
+        in_maintenance=False,
+        replicas=1200,
+        leaders=400,
+        bytes=850 * GB,
+        traffic=12_000_000,
+        disk_bytes=1000 * GB,
+        used_bytes=860 * GB,
+    ),
+    BrokerLoad(
+        id=2, rack="eu-west-1b", state="active", in_maintenance=False, replicas=10, leaders=0, bytes=0, traffic=0
+    ),
+    BrokerLoad(
+        id=3, rack="eu-west-1c", state="down", in_maintenance=False, replicas=1200, leaders=0, heal_in_ms=600_000
+    ),
 ]
 
 
 def move(**changes: Any) -> MoveStatus:
     reason = "the disk of broker 1 is 86 % full"
-    return replace(MoveStatus("orders", 0, (1,), (2,), "running", "disk", reason, 2 * GB, GB, 0), **changes)
+    return replace(
+        MoveStatus(
+            topic="orders",
+            partition=0,
+            before=(1,),
+            after=(2,),
+            state="running",
+            goal="disk",
+            reason=reason,
+            bytes=2 * GB,
+            bytes_left=GB,
+            started_ms=0,
+        ),
+        **changes,
+    )
 
 
 def status(**changes: Any) -> BalancerStatus:
     return replace(
-        BalancerStatus(True, "idle", "nothing needs to move", BROKERS, [], [], 0, 0, 0, [], [], []), **changes
+        BalancerStatus(
+            enabled=True,
+            state="idle",
+            summary="nothing needs to move",
+            brokers=BROKERS,
+            running=[],
+            planned=[],
+            planned_count=0,
+            bytes_left=0,
+            seconds_left=0,
+            past=[],
+            problems=[],
+            notes=[],
+        ),
+        **changes,
     )

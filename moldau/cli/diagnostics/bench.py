@@ -105,7 +105,7 @@ def latency(connection: Connection, output: str, **options: Any) -> None:
     Example:
       moldau bench latency -r 500 -n 1000
     """
-    with ShutdownGuard() as ending, _topic(connection, None, 1, ending) as name:
+    with ShutdownGuard() as ending, _topic(connection, topic=None, partitions=1, ending=ending) as name:
         measured = _end_to_end(connection, name, options, ending.check)
     _show(output, measured)
 

@@ -92,20 +92,20 @@ class ControlServer:
         client = {key: value for key, value in platform.connection.settings.items() if key != "log_level"}
         return RunningPlatform(
             self._path,
-            os.path.abspath(file.name) if file.name.lower().endswith(".toml") else "",
-            platform.addresses() | ({"registry": file.registry_url} if file.registry_url else {}),
-            _with_absolute_paths(client),
-            inline_pem_files(client),
-            {
+            file=os.path.abspath(file.name) if file.name.lower().endswith(".toml") else "",
+            addresses=platform.addresses() | ({"registry": file.registry_url} if file.registry_url else {}),
+            client=_with_absolute_paths(client),
+            pem_files=inline_pem_files(client),
+            programs={
                 program_id(program_of(section.values)): _program_settings(section.values, file.state)
                 for section in (*file.omitted, *file.sections)
                 if section.kind is PartKind.STREAMS
             },
-            {"log.dirs": broker.data_dirs, "metadata.log.dir": broker.metadata_dirs},
-            broker.metrics,
-            broker.brokers,
-            broker.remote_settings,
-            os.path.abspath(file.state / FEEDS),
+            data_dirs={"log.dirs": broker.data_dirs, "metadata.log.dir": broker.metadata_dirs},
+            metrics=broker.metrics,
+            brokers=broker.brokers,
+            remote_settings=broker.remote_settings,
+            feeds_dir=os.path.abspath(file.state / FEEDS),
         )
 
 

@@ -60,7 +60,7 @@ def apply_resources(
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
     # Do not add these resources to the list of resources that `moldau apply` manages. `moldau apply --prune` could
     # otherwise delete them.
-    applier = Applier(connection, cluster, None, None)
+    applier = Applier(connection, cluster, ledger=None, connect=None)
     applier.check(planned.changes)
     done = [f"skipped: {difference}" for difference in planned.skipped] + [f"note: {note}" for note in planned.notes]
     done += applier.warnings(planned.changes)

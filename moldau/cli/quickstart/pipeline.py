@@ -67,7 +67,7 @@ class LogPipeline:
         self._state_path = data_dir / STATE_NAME
         self._began_s = self._saved_at = time.monotonic()
         self._cluster = Admin(connection)
-        self._cluster.create_unless_exists(topic, PARTITIONS, -1, {})
+        self._cluster.create_unless_exists(topic, PARTITIONS, replication_factor=-1, configs={})
         self._ids = self._cluster.id(), self._cluster.topics([topic])[0].id
         saved = self._state_path.read_bytes() if self._state_path.exists() else b""
         self.counts = LineCounts.decode(saved, *self._ids)

@@ -68,7 +68,13 @@ def _filter(options: dict[str, Any]) -> AclFilter:
         operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
     pattern = PatternType.MATCH if options["match"] else PatternType.ANY
     return AclFilter(
-        kind, options["name"], pattern, options["principal"], options["host"], operation, AclPermissionType.ANY
+        resource=kind,
+        name=options["name"],
+        pattern=pattern,
+        principal=options["principal"],
+        host=options["host"],
+        operation=operation,
+        permission=AclPermissionType.ANY,
     )
 
 

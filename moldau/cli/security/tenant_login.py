@@ -131,7 +131,12 @@ def login_file(connection: Connection, path: str, user: str, address: str | None
         protocol, bootstrap = _sasl_listener(configs, [host for host, _ in addresses])
     tls = _trust(connection) if protocol == "SASL_SSL" else {}
     return LoginFile(
-        Path(path), user, bootstrap, protocol, _mechanism(connection, protocol, bootstrap, configs[0]), tls
+        path=Path(path),
+        user=user,
+        bootstrap=bootstrap,
+        protocol=protocol,
+        mechanism=_mechanism(connection, protocol, bootstrap, configs[0]),
+        tls=tls,
     )
 
 

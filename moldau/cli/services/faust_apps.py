@@ -59,5 +59,12 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
             "overriding the app's security settings also needs the broker's address: add -b", code=Exit.USAGE
         )
     message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")
-    run_faust_app(app, program.partition(":")[0], connection if is_chosen else None, http, security, notify_ready)
+    run_faust_app(
+        app,
+        module=program.partition(":")[0],
+        connection=connection if is_chosen else None,
+        http=http,
+        security=security,
+        on_ready=notify_ready,
+    )
     return Exit.OK

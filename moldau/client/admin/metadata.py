@@ -77,12 +77,12 @@ def cluster_state(brokers: BrokerPool) -> ClusterState:
         cluster = DescribeClusterResponse(cluster_authorized_operations=OPERATIONS_OMITTED)
     nodes = sorted(metadata.brokers, key=lambda node: node.node_id)
     return ClusterState(
-        metadata.cluster_id or "",
-        metadata.controller_id,
-        tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
-        described_topics(metadata),
-        frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
-        cluster.cluster_authorized_operations,
+        id=metadata.cluster_id or "",
+        controller=metadata.controller_id,
+        brokers=tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
+        topics=described_topics(metadata),
+        fenced=frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
+        operations=cluster.cluster_authorized_operations,
     )
 
 

@@ -60,7 +60,7 @@ class QuorumInfo:
         return [voter.id for voter in self.voters if not 0 <= voter.silent_ms <= SILENT_MS]
 
 
-LEADERLESS = QuorumInfo(-1, -1, -1, ())
+LEADERLESS = QuorumInfo(leader=-1, epoch=-1, high_watermark=-1, replicas=())
 
 
 def visible_quorum(read: Callable[[], QuorumInfo]) -> QuorumInfo | None:
@@ -154,11 +154,11 @@ def nodes(connection: Connection) -> ClusterNodes:
     return ClusterNodes(
         cluster.cluster_id,
         levels,
-        {broker.broker_id: (broker.host, broker.port) for broker in cluster.brokers},
-        frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
-        {id: (listener.host, listener.port) for id, listener in listeners.items()},
-        next((listener.name for listener in listeners.values()), "CONTROLLER"),
-        frozenset(broker.rack for broker in cluster.brokers if broker.rack),
+        brokers={broker.broker_id: (broker.host, broker.port) for broker in cluster.brokers},
+        away=frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
+        controllers={id: (listener.host, listener.port) for id, listener in listeners.items()},
+        listener=next((listener.name for listener in listeners.values()), "CONTROLLER"),
+        racks=frozenset(broker.rack for broker in cluster.brokers if broker.rack),
     )
 
 

@@ -128,8 +128,8 @@ def _describe(brokers: BrokerPool, transactional_id: str) -> TransactionDescript
         state.transaction_state,
         state.transaction_timeout_ms,
         state.transaction_start_time_ms,
-        node_id,
-        tuple(sorted((topic.topic, index) for topic in state.topics for index in topic.partitions)),
+        coordinator=node_id,
+        partitions=tuple(sorted((topic.topic, index) for topic in state.topics for index in topic.partitions)),
     )
 
 

@@ -132,13 +132,13 @@ def create_token(
     _check_token_error(response.error_code)
     return DelegationTokenInfo(
         response.token_id,
-        response.principal_name,
-        response.token_requester_principal_name,
-        tuple(renewers),
-        response.issue_timestamp_ms,
-        response.expiry_timestamp_ms,
-        response.max_timestamp_ms,
-        bytes(response.hmac),
+        owner=response.principal_name,
+        requester=response.token_requester_principal_name,
+        renewers=tuple(renewers),
+        issued_ms=response.issue_timestamp_ms,
+        expires_ms=response.expiry_timestamp_ms,
+        longest_ms=response.max_timestamp_ms,
+        secret=bytes(response.hmac),
     )
 
 

@@ -303,12 +303,12 @@ def _describe_share(link: BrokerConnection, node_id: int, names: list[str], oper
 def _with_epochs(group: Any, kind: str, node_id: int, members: tuple[MemberDescription, ...]) -> GroupDescription:
     """Convert the DescribedGroup of a KIP-848 group or a share group to a GroupDescription."""
     return GroupDescription(
-        group.group_id,
-        group.group_state.lower(),
-        kind,
-        node_id,
-        group.assignor_name,
-        members,
+        name=group.group_id,
+        state=group.group_state.lower(),
+        kind=kind,
+        coordinator=node_id,
+        assignor=group.assignor_name,
+        members=members,
         operations=group.authorized_operations,
         epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,

@@ -54,7 +54,14 @@ def parse_base_url(url: str, what: str) -> BaseUrl:
     name = f"[{host}]" if ":" in host else host
     path = parts.path.rstrip("/")
     login = basic_authorization(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
-    return BaseUrl(f"{parts.scheme}://{name}:{port}{path}", host, port, is_https, path, login)
+    return BaseUrl(
+        url=f"{parts.scheme}://{name}:{port}{path}",
+        host=host,
+        port=port,
+        is_https=is_https,
+        path=path,
+        authorization=login,
+    )
 
 
 def authorization_header(base: BaseUrl, user: str = "", password: str = "", token: str = "") -> dict[str, str]:

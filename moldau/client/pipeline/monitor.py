@@ -44,7 +44,7 @@ _Addresses = Mapping[str, str] | Sequence[PartAddress]
 
 
 def empty_sample() -> PipelineSample:
-    return PipelineSample(ClusterState("", -1, (), ()))
+    return PipelineSample(ClusterState(id="", controller=-1, brokers=(), topics=()))
 
 
 def _inputs_of_absent_parts(sample: PipelineSample) -> set[str]:

@@ -37,12 +37,12 @@ def schema_from_json(content: Any) -> Schema:
     try:
         inner = content.get("items") or content.get("values")
         plain = Schema(
-            content["type"],
-            bool(content.get("optional", False)),
-            content.get("name"),
-            {field["field"]: schema_from_json(field) for field in content.get("fields") or ()},
-            None if inner is None else schema_from_json(inner),
-            None if content.get("keys") is None else schema_from_json(content["keys"]),
+            type=content["type"],
+            optional=bool(content.get("optional", False)),
+            name=content.get("name"),
+            fields={field["field"]: schema_from_json(field) for field in content.get("fields") or ()},
+            items=None if inner is None else schema_from_json(inner),
+            keys=None if content.get("keys") is None else schema_from_json(content["keys"]),
             parameters=dict(content.get("parameters") or {}),
             doc=content.get("doc"),
             version=content.get("version"),

@@ -267,12 +267,14 @@ class FileSource(FileSettings, SourceConnector):
         if is_container or self.languages:
             rule: MultilineRule | None = None if self.begins is None else StartPattern(self._is_first_line)
             self._joiner = RecordJoiner(
-                FORMATS.get(self.container_format or ""),
-                StackTraces(self.languages) if self.languages else rule,
-                JoinLimits(self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms, self.line_max_bytes),
-                self.counts,
-                self._note_too_long,
-                self._note_not_utf8,
+                unwrap=FORMATS.get(self.container_format or ""),
+                rule=StackTraces(self.languages) if self.languages else rule,
+                limits=JoinLimits(
+                    self.batch_size, self.most_bytes, self.wait_ms, self.partial_wait_ms, self.line_max_bytes
+                ),
+                counts=self.counts,
+                too_long=self._note_too_long,
+                not_utf8=self._note_not_utf8,
             )
         elif self.begins is not None:
             self._events = MultilineAssembler(*limits, begins=self._is_first_line, has_ended=self._has_ended)

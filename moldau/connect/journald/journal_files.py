@@ -102,7 +102,17 @@ def open_file(path: str) -> tuple[int, JournalFile]:
         raise
     is_archived = state == _ARCHIVED
     first_us, last_us = times_us
-    file = JournalFile(path, file_id.hex(), sequence_id.hex(), first, last, first_us, is_archived, last_us, stat.st_ino)
+    file = JournalFile(
+        path,
+        id=file_id.hex(),
+        sequence_id=sequence_id.hex(),
+        first=first,
+        last=last,
+        first_us=first_us,
+        is_archived=is_archived,
+        last_us=last_us,
+        inode=stat.st_ino,
+    )
     machine = _MACHINE_FOLDER.search(path)
     return descriptor, file._replace(machine=machine[1] if machine else "")
 

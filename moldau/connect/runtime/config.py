@@ -317,18 +317,18 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     overrides = {**(worker.producer if is_source else worker.consumer), **under(resolved, client)}
     clients = {start: _client_settings(under(resolved, start), start) for start in _CLIENTS if start != client}
     return ConnectorConfig(
-        resolved["name"],
-        dict(given),
-        kind,
-        settings,
-        own,
-        converters["key"],
-        converters["value"],
-        _client_settings(overrides, client),
-        clients["admin.override."],
-        clients.get("producer.override.", {}),
-        of_chain,
-        ignored,
+        name=resolved["name"],
+        given=dict(given),
+        kind=kind,
+        common=settings,
+        own=own,
+        key_converter=converters["key"],
+        value_converter=converters["value"],
+        client=_client_settings(overrides, client),
+        admin_client=clients["admin.override."],
+        dead_letter_client=clients.get("producer.override.", {}),
+        transform_settings=of_chain,
+        ignored=ignored,
     )
 
 

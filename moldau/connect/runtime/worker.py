@@ -72,7 +72,14 @@ class WorkerConnector:
         tasks = [task_view(task) for task in self.tasks]
         passwords = chain_passwords(config.given)
         return ConnectorView(
-            config.name, config.given, config.kind, self.state, "", tasks, self.topics, stored_passwords=passwords
+            config.name,
+            config.given,
+            config.kind,
+            self.state,
+            worker_id="",
+            tasks=tasks,
+            topics=self.topics,
+            stored_passwords=passwords,
         )
 
 

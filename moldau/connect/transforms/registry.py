@@ -236,11 +236,11 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         name,
         type_name,
         transform,
-        selector,
-        negate,
-        missing,
-        _parsed(_PASSES_DELETES, own),
-        _parsed(_KEEPS_EXCERPTS, own),
+        predicate=selector,
+        negate=negate,
+        missing_fields=missing,
+        passes_deletes=_parsed(_PASSES_DELETES, own),
+        keeps_excerpts=_parsed(_KEEPS_EXCERPTS, own),
     )
 
 

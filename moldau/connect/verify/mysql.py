@@ -110,7 +110,14 @@ def _column(name: str, declared: str, collation: str | None) -> Column:
     elif form is Form.UUID:  # MariaDB has its own order for UUIDs: it compares their groups from last to first
         order = "MariaDB UUID"
     text_sql = f"CAST({value} AS CHAR CHARACTER SET utf8mb4) COLLATE utf8mb4_bin"
-    return Column(quoted(name), form, text_sql, order, collation or kind, kind in ("float", "double"))
+    return Column(
+        quoted=quoted(name),
+        form=form,
+        text=text_sql,
+        order=order,
+        type=collation or kind,
+        is_float=kind in ("float", "double"),
+    )
 
 
 def _stream(driver: Any, statement: str) -> Iterator[Sequence[Any]]:

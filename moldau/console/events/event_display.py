@@ -114,14 +114,14 @@ class EventDisplay:
             event.partition,
             event.offset,
             event.time_ms,
-            self.type_of(event.type),
-            (highlighted if value.structured else plain)(value.text[:SHOWN_MAX]),
-            max(len(value.text), len(metadata)) > SHOWN_MAX,
-            encrypted,
-            highlighted(metadata[:SHOWN_MAX]),
-            correlation,
-            causation,
-            _cause(causation) if members and CAUSATION_ID in members else None,
+            type=self.type_of(event.type),
+            data=(highlighted if value.structured else plain)(value.text[:SHOWN_MAX]),
+            is_truncated=max(len(value.text), len(metadata)) > SHOWN_MAX,
+            encrypted=encrypted,
+            metadata=highlighted(metadata[:SHOWN_MAX]),
+            correlation=correlation,
+            causation=causation,
+            cause=_cause(causation) if members and CAUSATION_ID in members else None,
         )
 
 

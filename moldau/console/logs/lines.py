@@ -110,7 +110,13 @@ def line_of(record: DisplayRecord) -> LogLine:
         if name != "message" and isinstance(value, str) and (breaks := value.strip().count("\n")):
             more_lines += breaks + 1
     return LogLine(
-        record.partition, record.offset, time_of(record), severity_of(record), _source(record), first, more_lines
+        record.partition,
+        record.offset,
+        time_ms=time_of(record),
+        severity=severity_of(record),
+        source=_source(record),
+        message=first,
+        more_lines=more_lines,
     )
 
 

@@ -90,19 +90,30 @@ def parse_event(offset: int, line: bytes) -> AuditRow:
         source = str(event.get("source", ""))
         return AuditRow(
             offset,
-            str(event.get("time", ""))[:23].replace("T", " "),
-            kind,
-            str(data.get("principal") or ""),
-            str(data.get("host") or ""),
-            _action(kind, data),
-            not (kind in ("authorization", "limit") or data.get("result") == "failure" or data.get("errors")),
-            str(data.get("reason") or ", ".join(map(str, data.get("errors") or ()))),
-            source.rpartition("/")[2],
-            data,
+            time=str(event.get("time", ""))[:23].replace("T", " "),
+            kind=kind,
+            principal=str(data.get("principal") or ""),
+            host=str(data.get("host") or ""),
+            action=_action(kind, data),
+            allowed=not (kind in ("authorization", "limit") or data.get("result") == "failure" or data.get("errors")),
+            reason=str(data.get("reason") or ", ".join(map(str, data.get("errors") or ()))),
+            broker=source.rpartition("/")[2],
+            data=data,
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         text = line[:200].decode(errors="replace")
-        return AuditRow(offset, "", "unknown", "", "", "not an audit event", False, text, "", {})
+        return AuditRow(
+            offset,
+            time="",
+            kind="unknown",
+            principal="",
+            host="",
+            action="not an audit event",
+            allowed=False,
+            reason=text,
+            broker="",
+            data={},
+        )
 
 
 def _action(kind: str, data: Mapping[str, Any]) -> str:

@@ -131,18 +131,18 @@ class ClusterMonitor:
                 self._quorum = visible_quorum(partial(quorum_state, brokers)) if sees_quorum else None
                 self._damaged = tuple(damaged_on(brokers)) if sees_configs else ()
             snapshot = ClusterSnapshot(
-                int(began_s * 1000),
-                state,
-                lag,
-                groups.silent,
-                self._directories,
-                None if self._quorum is LEADERLESS else self._quorum,
-                tuple(rates),
-                internal,
-                groups.in_flight,
-                self._remote_problems,
-                tuple(mirror_documents(brokers)) if sees_configs else (),
-                self._damaged,
+                at_ms=int(began_s * 1000),
+                state=state,
+                groups=lag,
+                silent=groups.silent,
+                directories=self._directories,
+                quorum=None if self._quorum is LEADERLESS else self._quorum,
+                rates=tuple(rates),
+                internal=internal,
+                in_flight=groups.in_flight,
+                remote_problems=self._remote_problems,
+                mirrors=tuple(mirror_documents(brokers)) if sees_configs else (),
+                damaged=self._damaged,
                 is_leaderless=self._quorum is LEADERLESS,
             )
             self._remember(snapshot, began_s)

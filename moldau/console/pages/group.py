@@ -160,7 +160,9 @@ def show_reset(context: PageContext) -> Response:
         if kind:
             try:
                 topics = context.query.get("topics", "").split()
-                steps = plan_reset(brokers, name, kind, value, topics, time.time_ns() // 1_000_000)
+                steps = plan_reset(
+                    brokers, group=name, kind=kind, value=value, topics=topics, now_ms=time.time_ns() // 1_000_000
+                )
             except (PageError, NotFound) as error:
                 wrong = str(error)
     committed = sorted(group.committed.items()) if group else []

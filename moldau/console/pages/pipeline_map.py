@@ -43,7 +43,14 @@ def show(context: PageContext) -> Response:
 
     def card_of(node: PipelineNode) -> NodeCard:
         is_lagging = node.group in lagging and node.lag != 0  # check the current lag, as findings may be outdated
-        return NodeCard(node, context.url, is_lagging, bool(options.connect), stores, parked.get(node.group or "", 0))
+        return NodeCard(
+            node,
+            context.url,
+            is_lagging,
+            has_worker=bool(options.connect),
+            event_topics=stores,
+            parked=parked.get(node.group or "", 0),
+        )
 
     internal = {node_id(NodeKind.TOPIC, name) for name in snapshot.internal}
     shown = PipelineMap(graph, wanted, card_of, internal=internal, nodes_max=options.map_nodes_max)

@@ -102,7 +102,7 @@ class DisplayRecord(NamedTuple):
             yield from content.texts()
 
 
-NULL = DisplayContent("null", None, "", None)
+NULL = DisplayContent("null", value=None, text="", raw=None)
 
 
 class DisplayDecoder:
@@ -196,7 +196,7 @@ class DisplayDecoder:
                     mask = partial(apply_rules, parts, with_renames(names.synonyms, headers))
                     value = masked_by_all_paths(content.value, mask, names.type_names)
         if not isinstance(value, dict | list):
-            return DisplayContent("masked", None, UNDECODED, None)
+            return DisplayContent("masked", value=None, text=UNDECODED, raw=None)
         return DisplayContent(content.kind, value, json_text(value), None, content.schema, warning=content.warning)
 
     def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> DisplayContent | None:

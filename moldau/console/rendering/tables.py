@@ -50,4 +50,6 @@ def paginate(
     asked = query.get("page", "1")
     number = min(max(1, int(asked)), last) if asked.isascii() and asked.isdigit() and len(asked) < 10 else 1
     first = (number - 1) * size
-    return TablePage(ordered[first : first + size], order, number, last, len(ordered), first + 1)
+    return TablePage(
+        rows=ordered[first : first + size], order=order, number=number, last=last, total=len(ordered), first=first + 1
+    )

@@ -39,7 +39,9 @@ def displayed(result: Result) -> QueryResult:
         notices.append(f"Only the first {number(len(rows))} rows are shown. `moldau sql` returns all of them.")
     if longest > CELL_CHARACTERS_MAX:
         notices.append(f"Long values are truncated to {number(CELL_CHARACTERS_MAX)} characters.")
-    return QueryResult(columns, rows, notices, result.records_read, chart_of(columns, rows), bars_of(columns, rows))
+    return QueryResult(
+        columns, rows, notices, result.records_read, chart=chart_of(columns, rows), bars=bars_of(columns, rows)
+    )
 
 
 def _texts(result: Result) -> Iterator[tuple[str | None, ...]]:

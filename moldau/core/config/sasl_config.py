@@ -170,8 +170,8 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
     return SaslSettings(
         mechanisms,
         users,
-        {mechanism: int(str(parsed(REAUTH, mechanism))) for mechanism in mechanisms},
-        int(str(parsed("sasl.server.max.receive.size"))),
-        int(str(parsed("connection.failed.authentication.delay.ms"))),
-        bearer,
+        reauth_max_ms={mechanism: int(str(parsed(REAUTH, mechanism))) for mechanism in mechanisms},
+        token_bytes_max=int(str(parsed("sasl.server.max.receive.size"))),
+        failure_delay_ms=int(str(parsed("connection.failed.authentication.delay.ms"))),
+        bearer=bearer,
     )

@@ -246,9 +246,9 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
         config.cipher_suites,
         config.client_auth,
         config.principal_rules,
-        not sasl,
-        config.endpoint_identification.lower() == "https",
-        config.tenant_rules,
+        identifies=not sasl,
+        checks_names=config.endpoint_identification.lower() == "https",
+        tenant_rules=config.tenant_rules,
     )
 
 

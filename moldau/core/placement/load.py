@@ -91,7 +91,15 @@ def _continuous(layout: Layout, goal: Goal, weights: list[int], totals: dict[int
     allowed = max(layout.tolerances.load * mean, least)
     is_uneven = any(abs(totals[id] - mean) > allowed for id in layout.active)
     return Measure(
-        goal, weights, totals, size_text, mean, mean - allowed / 2, mean + allowed / 2, allowed / 2, is_uneven
+        goal,
+        weights,
+        totals,
+        size_text,
+        mean,
+        low=mean - allowed / 2,
+        high=mean + allowed / 2,
+        min_gap=allowed / 2,
+        is_uneven=is_uneven,
     )
 
 

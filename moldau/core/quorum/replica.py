@@ -102,7 +102,15 @@ class QuorumReplica(ABC):
     def _make_raft(self, stored: ElectionState) -> Raft:
         host = self.host
         config = self.config
-        return Raft(self.me, self.voters, stored, self.log_end, host.random, config.timing(), self.nodes.endpoints)
+        return Raft(
+            self.me,
+            self.voters,
+            election=stored,
+            log_end=self.log_end,
+            random=host.random,
+            timing=config.timing(),
+            endpoints=self.nodes.endpoints,
+        )
 
     def _now_ms(self) -> int:
         return self.host.clock.monotonic_ms()

@@ -114,7 +114,7 @@ class QuorumRequestHandler:
         if asked.replica_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         elif not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
-            raft.observe_leader(asked.replica_epoch, -1, (), now_ms)
+            raft.observe_leader(asked.replica_epoch, leader_id=-1, endpoints=(), now_ms=now_ms)
             code = ErrorCode.INVALID_VOTER_KEY
         else:
             candidate = ReplicaKey(asked.replica_id, asked.replica_directory_id)

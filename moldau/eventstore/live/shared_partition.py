@@ -59,7 +59,7 @@ class SharedPartition:
         self._tail: Tail | None = None
         self._lagging: dict[Cursor, None] = {}  # in the order of arrival
         self._has_lagging = asyncio.Event()
-        self._reader = PartitionReader(parts, catch_up_log, partition, 0, None)
+        self._reader = PartitionReader(parts, catch_up_log, partition, offset=0, anchor=None)
         # Keeps pages alive for `Cursor.unfinished`. Otherwise a page would be fetched again for each full buffer.
         self._recent: deque[SharedPage] = deque(maxlen=RECENT_PAGES)
         self._start(self._catch_up())

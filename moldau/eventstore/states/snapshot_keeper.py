@@ -184,7 +184,14 @@ class SnapshotKeeper:
             packed = await self._parts.privacy.seal(fold.subjects, packed)
         if packed is None:
             return None
-        return Snapshot(fold.version, fold.first_offset, mark(fold.last), fold.latest_ms, packed, bool(fold.subjects))
+        return Snapshot(
+            fold.version,
+            fold.first_offset,
+            last_event=mark(fold.last),
+            latest_ms=fold.latest_ms,
+            state=packed,
+            sealed=bool(fold.subjects),
+        )
 
     def _warn(self, settings: Snapshots, action: str, error: Exception) -> None:
         now = time.monotonic()

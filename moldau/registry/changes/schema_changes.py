@@ -210,7 +210,16 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     if not state.has_context(context):
         value = encode({"tenant": TENANT, "context": context})
         records.insert(0, SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), value))
-    registered = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
+    registered = SchemaVersion(
+        subject,
+        version=number,
+        id=schema_id,
+        kind=given.kind,
+        text=wanted.text,
+        references=wanted.references,
+        is_deleted=False,
+        fields=fields,
+    )
     return RegistryDecision(records, registered)
 
 

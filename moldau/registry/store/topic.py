@@ -40,7 +40,7 @@ def ensure_topic(connection: Connection, name: str) -> None:
     try:
         (topic,) = cluster.topics([name])
     except NotFound:
-        cluster.create_unless_exists(name, 1, -1, {"cleanup.policy": "compact"})
+        cluster.create_unless_exists(name, partitions=1, replication_factor=-1, configs={"cleanup.policy": "compact"})
         cluster.new_topics([name])
         return
     if len(topic.partitions) != 1:

@@ -83,7 +83,14 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
         total = of.cast(pl.Float64).sum()
         return [PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum", terms=of), present]
     if algorithm is Algorithm.SUM:
-        part = PartialColumn(name, kind, checked_sum(of, kind), "sum", field, of if kind is FieldType.FLOAT else None)
+        part = PartialColumn(
+            name,
+            kind,
+            compute=checked_sum(of, kind),
+            merge="sum",
+            field=field,
+            terms=of if kind is FieldType.FLOAT else None,
+        )
         return [part, present] if aggregate.null_if_empty else [part]
     if algorithm is not Algorithm.EXTREME:
         raise ValueError(f"{aggregate!r} cannot be computed in plain columns")

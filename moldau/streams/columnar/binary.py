@@ -51,7 +51,7 @@ def binary(values: Sequence[bytes | None]) -> pl.Series:
 
 def single(value: bytes) -> pl.Series:
     """Return a column with one constant, to compare or concatenate it with each value of another column."""
-    return constant_column("", value, pl.Binary, 1)
+    return constant_column(name="", value=value, dtype=pl.Binary, count=1)
 
 
 def nulls(size: int) -> pl.Series:

@@ -62,7 +62,7 @@ class ValueSpans(NamedTuple):
 
         present = self.sizes >= 0
         if not present.any():
-            return constant_column("", None, pl.Binary, len(present))
+            return constant_column(name="", value=None, dtype=pl.Binary, count=len(present))
         data, ends = self.concatenated()
         return arrow_column(pa.large_binary(), present, ends, data)
 

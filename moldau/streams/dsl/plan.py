@@ -427,7 +427,7 @@ class ExecutionPlan:
         """Plan a stream-table join: whether to repartition the stream, and whether to copy the table."""
         topic = what.table.topic
         if what.table.is_global:
-            return JoinPlan(root, step, what, source, "", topic, copied=False)
+            return JoinPlan(root, step, what, source, repartition="", table=topic, copied=False)
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
         # Without repartitioning, the task that reads the stream waits for the table. That task may also be the one that

@@ -491,7 +491,7 @@ class Stream:
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by key, and group_all() has one group")
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
-        return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
+        return Grouped(self._step, self._register, Grouping(by, kinds, window=None, grace_ms=0))
 
     def group_all(self, *, initial_row: bool = False) -> Grouped:
         """Put all records into one group.
@@ -517,7 +517,7 @@ class Stream:
         Returns:
             The grouped records.
         """
-        group = Grouping({}, {KEY_FIELD: FieldType.STR}, None, 0, is_keyed=self._step.is_keyed)
+        group = Grouping(by={}, kinds={KEY_FIELD: FieldType.STR}, window=None, grace_ms=0, is_keyed=self._step.is_keyed)
         return Grouped(self._step, self._register, group)
 
     def join(
@@ -758,7 +758,14 @@ class Stream:
         if not isinstance(other, Stream):
             raise TypeError(f"join_asof takes a stream or a table, not {other!r}")
         options = JoinOptions(on, right_on, how, prefix=prefix, name=name, grace=grace, revise_bytes=revise_bytes)
-        step = add_asof_join((self._step, other._step), options, (by, right_by), self._register, comparison, history)
+        step = add_asof_join(
+            steps=(self._step, other._step),
+            options=options,
+            by=(by, right_by),
+            register=self._register,
+            comparison=comparison,
+            history=history,
+        )
         return Stream(step, self._register)
 
     def merge(self, *others: Stream, name: str = "", ordered: bool = True) -> Stream:

@@ -262,7 +262,9 @@ def insert_memory(join: Step) -> None:
         return
     memory = join.memory
     memory.next += [step for step in join.next if memory not in step.next]
-    sending = Step(InputNode(memory, 0, (), None, keeps_null_keys=True, is_timed=False), join.value, [memory])
+    sending = Step(
+        InputNode(memory, index=0, by=(), wanted=None, keeps_null_keys=True, is_timed=False), join.value, [memory]
+    )
     sending.is_updating, join.next = True, [sending]
 
 

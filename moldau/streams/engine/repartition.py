@@ -117,7 +117,14 @@ class AggregateRepartitioner:
         self._format = RepartitionFormat(self.aggregator)
         is_awaited = any(isinstance(step.what, InputNode) and step.what.awaits_table for _, step in steps([plan.step]))
         step_ms = IDLE_STEP_MS if is_awaited else 0
-        self._times = StreamTimeBroadcaster(plan.repartition, sources, targets, [plan.what.group], handover, step_ms)
+        self._times = StreamTimeBroadcaster(
+            _topic=plan.repartition,
+            _sources=sources,
+            _targets=targets,
+            _groups=[plan.what.group],
+            _handover=handover,
+            _step_ms=step_ms,
+        )
         self._new: list[pl.DataFrame] = []
 
     def add(self, parts: pl.DataFrame) -> None:

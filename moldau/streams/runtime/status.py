@@ -272,7 +272,15 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     times = [name for name, column in extremes.items() if repr(column.of) == time_field]
     columns = {name: kind.value for name, kind in {**group.kinds, **results}.items()}
     window_ms = None if group.window is None else group.fixed_window.size_ms
-    return TableReport(what.name, table.changelog, columns, list(group.kinds), times, window_ms, _input_fields(what))
+    return TableReport(
+        what.name,
+        table.changelog,
+        columns,
+        keys=list(group.kinds),
+        times=times,
+        window_ms=window_ms,
+        fields=_input_fields(what),
+    )
 
 
 def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:

@@ -50,7 +50,7 @@ class TupleRows(NamedTuple):
         return TupleRows(newest, earlier, height, size_bytes)
 
 
-NO_TUPLES = TupleRows({}, {}, 0, 0)
+NO_TUPLES = TupleRows(newest={}, earlier={}, height=0, size_bytes=0)
 
 
 def fits_tuples(schema: Mapping[str, Any], keys: Sequence[str]) -> bool:

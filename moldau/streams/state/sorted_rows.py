@@ -262,7 +262,13 @@ class SortedRows:
         codes = frame[CODE].to_numpy()
         times = frame[TIME].to_numpy()
         self.chunks[number] = ChunkInfo(
-            frame.height, size, int(codes[0]), int(codes[-1]), int(times.min()), int(times.max()), level
+            rows=frame.height,
+            size=size,
+            first_code=int(codes[0]),
+            last_code=int(codes[-1]),
+            first_time=int(times.min()),
+            last_time=int(times.max()),
+            level=level,
         )
         if self._is_buffered:
             self._unwritten[number] = frame

@@ -54,9 +54,25 @@ def test_describe_shows_the_target_assignment_of_a_waiting_member(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     member = MemberDescription(
-        "m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False
+        id="m-1",
+        client_id="client",
+        host="/127.0.0.1",
+        instance_id=None,
+        assignment=(("a", 0), ("a", 1)),
+        target=(("a", 1),),
+        epoch=4,
+        classic=False,
     )
-    group = GroupDescription("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
+    group = GroupDescription(
+        name="next",
+        state="assigning",
+        kind="consumer",
+        coordinator=1,
+        assignor="uniform",
+        members=(member,),
+        epoch=6,
+        assignment_epoch=5,
+    )
     monkeypatch.setattr(cluster, "group", lambda _name: group)
     assert run(["group", "describe", "next"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()

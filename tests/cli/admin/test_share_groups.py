@@ -269,7 +269,9 @@ def test_a_reset_to_the_end_does_not_split_an_open_transaction(moldau, queue, is
     reset = f"group reset {queue.group} --share -t {queue.topic.name} --to latest --yes"
     assert [row["new"] for row in moldau.json(reset)] == [end]
     with BrokerPool(connection) as brokers:
-        assert [step.new for step in plan_reset(brokers, queue.group, "latest", "", [], 0)] == [end]
+        assert [
+            step.new for step in plan_reset(brokers, queue.group, kind="latest", value="", topics=[], now_ms=0)
+        ] == [end]
     producer.abort_transaction(30)
 
 

@@ -43,7 +43,15 @@ class Partition:
         index = msgspec.json.encode(SegmentIndex((chunk,), ()))
         self.bucket.put(f"{self.path}/{name}", chunk.name, content, "")
         self.bucket.put(f"{self.path}/{name}", INDEX, index, "")
-        return RemoteSegment(name, base, chunk.end_offset, len(content), 0, 86_400_000, crc32c(index))
+        return RemoteSegment(
+            name,
+            base,
+            chunk.end_offset,
+            size=len(content),
+            max_timestamp=0,
+            uploaded_ms=86_400_000,
+            index_crc32c=crc32c(index),
+        )
 
     def append(self, *segments):
         for letters in segments:

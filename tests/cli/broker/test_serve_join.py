@@ -30,7 +30,14 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
-KNOWN = ClusterNodes(CLUSTER_ID, {}, {1: ("a", 9092)}, frozenset(), {1: ("a", 9093)}, "CONTROLLER")
+KNOWN = ClusterNodes(
+    CLUSTER_ID,
+    levels={},
+    brokers={1: ("a", 9092)},
+    away=frozenset(),
+    controllers={1: ("a", 9093)},
+    listener="CONTROLLER",
+)
 
 
 def join(

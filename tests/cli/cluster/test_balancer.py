@@ -41,7 +41,14 @@ def test_marks_of_other_nodes_are_kept_and_any_mark_can_be_ended(moldau: Command
 
 
 def test_a_node_that_is_only_a_controller_can_be_marked(moldau: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = ClusterNodes("id", {}, {1: ("a", 1)}, frozenset(), {100: ("b", 2)}, "CONTROLLER")
+    cluster = ClusterNodes(
+        cluster_id="id",
+        levels={},
+        brokers={1: ("a", 1)},
+        away=frozenset(),
+        controllers={100: ("b", 2)},
+        listener="CONTROLLER",
+    )
     monkeypatch.setattr(commands, "nodes", lambda _: cluster)
     assert "node 100 is marked" in moldau("cluster maintenance 100")
 

@@ -46,8 +46,19 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
 
 def quorum_of(*silent_ms: int) -> QuorumInfo:
     """Voters that their leader, the first, heard of so long ago; and an observer that is gone."""
-    replicas = [QuorumNodeInfo(n, "dir", "voter", 9, 0, ms) for n, ms in enumerate(silent_ms, 1)]
-    return QuorumInfo(1, 5, 9, (*replicas, QuorumNodeInfo(9, "dir", "observer", 9, 0, 60_000)))
+    replicas = [
+        QuorumNodeInfo(id=n, directory_id="dir", role="voter", end_offset=9, lag=0, silent_ms=ms)
+        for n, ms in enumerate(silent_ms, 1)
+    ]
+    return QuorumInfo(
+        leader=1,
+        epoch=5,
+        high_watermark=9,
+        replicas=(
+            *replicas,
+            QuorumNodeInfo(id=9, directory_id="dir", role="observer", end_offset=9, lag=0, silent_ms=60_000),
+        ),
+    )
 
 
 def test_info_and_brokers_name_the_controller(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
@@ -63,7 +74,7 @@ def test_health_fails_for_offline_and_under_replicated_partitions(
 ) -> None:
     assert run(["cluster", "health"]) == Exit.OK
     assert capsys.readouterr().out == "healthy  brokers 2  controller 1  partitions 1\n"
-    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()), PartitionInfo(1, 2, (1, 2), (2,)))
+    cluster.held["t"] = topic(PartitionInfo(id=0, leader=-1, replicas=(1,), isr=()), PartitionInfo(1, 2, (1, 2), (2,)))
     assert run(["cluster", "health"]) == Exit.CHECK_FAILED
     assert capsys.readouterr().out.splitlines() == [
         "NOT healthy  brokers 2  controller 1  partitions 2",
@@ -131,7 +142,13 @@ def test_a_controller_that_is_gone_is_not_healthy(
         ({"quorum": quorum_of(0, 0, 7000)}, "late_controller", False, "ok", "WARNING"),
         ({"quorum": quorum_of(0, 0, 10_001)}, "silent_controller", False, "warn", "WARNING"),
         ({"quorum": LEADERLESS}, "no_controller", False, "fail", "PROBLEM"),
-        ({"partition": PartitionInfo(0, -1, (1, 2), ())}, "leaderless", False, "fail", "PROBLEM"),
+        (
+            {"partition": PartitionInfo(id=0, leader=-1, replicas=(1, 2), isr=())},
+            "leaderless",
+            False,
+            "fail",
+            "PROBLEM",
+        ),
         ({"partition": PartitionInfo(0, 1, (1, 2), (1,))}, "last_replica", False, "warn", "PROBLEM"),
         ({"damaged": (replica_health.DamagedReplica(1, "t", 0, "a gap"),)}, "damaged", False, "fail", "PROBLEM"),
         ({"free": 5}, "disk_full", False, "fail", "PROBLEM"),
@@ -143,7 +160,17 @@ def test_health_doctor_and_the_console_see_the_same_fault(
 ) -> None:
     quorum = facts.get("quorum", quorum_of(0))
     damaged = facts.get("damaged", ())
-    disks = (LogDirDescription(1, "/data", 0, 1, 1, 1 << 40, facts.get("free", 1 << 39)),)
+    disks = (
+        LogDirDescription(
+            broker=1,
+            path="/data",
+            error=0,
+            partitions=1,
+            bytes=1,
+            total_bytes=1 << 40,
+            usable_bytes=facts.get("free", 1 << 39),
+        ),
+    )
     if "partition" in facts:
         cluster.held["t"] = topic(facts["partition"])
     state = ClusterState("", 1, tuple(cluster.description().brokers), (cluster.held["t"],))
@@ -161,7 +188,9 @@ def test_health_doctor_and_the_console_see_the_same_fault(
         doctor_cluster.log_dirs(Mock()),
     ]
     assert [(result.row()["code"], result.status.value) for result in results if result.code] == [(code, of_doctor)]
-    snapshot = ClusterSnapshot(0, state, {}, {}, disks, quorum, (), damaged=damaged)
+    snapshot = ClusterSnapshot(
+        at_ms=0, state=state, groups={}, silent={}, directories=disks, quorum=quorum, rates=(), damaged=damaged
+    )
     assert [finding.severity.name for finding in findings(snapshot, Trends(2), Trends(1))] == [of_console]
 
 
@@ -169,7 +198,7 @@ def test_exit_when_healthy_ends_the_watch_once_the_cluster_is_healthy(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     healthy = cluster.held["t"]
-    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()))
+    cluster.held["t"] = topic(PartitionInfo(id=0, leader=-1, replicas=(1,), isr=()))
 
     def heal(_seconds: float) -> None:
         cluster.held["t"] = healthy
@@ -234,11 +263,26 @@ def test_unregister_rejects_a_running_broker(
 def test_log_dirs_quorum_and_apis_are_printed(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(commands, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])
     monkeypatch.setattr(
-        commands, "describe_quorum", lambda _: QuorumInfo(1, 5, 9, (QuorumNodeInfo(1, "dir", "leader", 9, 0),))
+        commands,
+        "log_directories",
+        lambda _: [
+            LogDirDescription(broker=1, path="/d", error=0, partitions=2, bytes=300, total_bytes=1000, usable_bytes=700)
+        ],
     )
-    monkeypatch.setattr(commands, "supported_apis", lambda _: [ApiVersionRange(0, "Produce", 3, 13)])
+    monkeypatch.setattr(
+        commands,
+        "describe_quorum",
+        lambda _: QuorumInfo(
+            leader=1,
+            epoch=5,
+            high_watermark=9,
+            replicas=(QuorumNodeInfo(id=1, directory_id="dir", role="leader", end_offset=9, lag=0),),
+        ),
+    )
+    monkeypatch.setattr(
+        commands, "supported_apis", lambda _: [ApiVersionRange(key=0, name="Produce", min_version=3, max_version=13)]
+    )
     assert run(["cluster", "logdirs"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1].split() == ["1", "/d", "0", "2", "300", "700", "1000"]
     assert run(["cluster", "quorum"]) == Exit.OK

@@ -28,7 +28,14 @@ from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
 ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
-KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
+KNOWN = ClusterNodes(
+    cluster_id="its-id",
+    levels={"kraft.version": 1},
+    brokers=ADDRESSES,
+    away=frozenset({3}),
+    controllers={1: ("here", 9093)},
+    listener="CONTROLLER",
+)
 
 
 class Rig:
@@ -53,7 +60,12 @@ class Rig:
         monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())
 
     def quorum(self) -> QuorumInfo:
-        return QuorumInfo(1, 5, 9, tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
+        return QuorumInfo(
+            leader=1,
+            epoch=5,
+            high_watermark=9,
+            replicas=tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters),
+        )
 
     def nodes(self) -> ClusterNodes:
         return replace(KNOWN, brokers={id: at for id, at in ADDRESSES.items() if ("forget", id) not in self.asked})
@@ -96,7 +108,10 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
 ) -> None:
     voters = rig.quorum()
     others = replace(voters, leader=2, replicas=voters.replicas[1:])
-    found = replace(others, replicas=(*others.replicas, QuorumNodeInfo(1, "dir-1", "observer", 9, 0)))
+    found = replace(
+        others,
+        replicas=(*others.replicas, QuorumNodeInfo(id=1, directory_id="dir-1", role="observer", end_offset=9, lag=0)),
+    )
     answers = [voters, voters, None, others, found, found]
 
     def quorum(_connection: object) -> QuorumInfo:

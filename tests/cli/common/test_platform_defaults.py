@@ -83,7 +83,9 @@ def resolved(*arguments, then=lambda connection: connection, options=connection_
 
 
 def registry(url=None):
-    return lambda _: rest_target(RestLogin(url, None, None, (), 1.0), "registry", "default")
+    return lambda _: rest_target(
+        RestLogin(url, profile=None, command_config=None, settings=(), timeout_s=1.0), "registry", "default"
+    )
 
 
 def test_a_command_below_the_folder_uses_the_platform_and_says_so_once(start, monkeypatch, capsys):

@@ -253,16 +253,31 @@ def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -
     ],
 )
 def test_a_quorum_that_tolerates_no_failure_is_reported(silent_ms: list[int], expected: list[object]) -> None:
-    replicas = [QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(9, "", "observer", 9, 0)]
-    replicas += [QuorumNodeInfo(id, "", "voter", 9, 0, ms) for id, ms in enumerate(silent_ms, 2)]
+    replicas = [
+        QuorumNodeInfo(id=1, directory_id="", role="leader", end_offset=9, lag=0),
+        QuorumNodeInfo(id=9, directory_id="", role="observer", end_offset=9, lag=0),
+    ]
+    replicas += [
+        QuorumNodeInfo(id, directory_id="", role="voter", end_offset=9, lag=0, silent_ms=ms)
+        for id, ms in enumerate(silent_ms, 2)
+    ]
     assert [
-        (result.status, result.found) for result in doctor_cluster.voters(QuorumInfo(1, 1, 9, tuple(replicas)))
+        (result.status, result.found)
+        for result in doctor_cluster.voters(QuorumInfo(leader=1, epoch=1, high_watermark=9, replicas=tuple(replicas)))
     ] == expected
 
 
 def test_the_hint_for_two_voters_adds_a_third_in_one_step() -> None:
     (result,) = doctor_cluster.voters(
-        QuorumInfo(1, 1, 9, (QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(2, "", "voter", 9, 0, 5)))
+        QuorumInfo(
+            leader=1,
+            epoch=1,
+            high_watermark=9,
+            replicas=(
+                QuorumNodeInfo(id=1, directory_id="", role="leader", end_offset=9, lag=0),
+                QuorumNodeInfo(id=2, directory_id="", role="voter", end_offset=9, lag=0, silent_ms=5),
+            ),
+        )
     )
     assert "`moldau serve --join " in result.hint
     assert "--listener CONTROLLER://" in result.hint

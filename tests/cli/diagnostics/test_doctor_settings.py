@@ -49,5 +49,13 @@ def test_a_broker_that_lacks_a_client_listener_is_reported() -> None:
 
 def test_a_voter_with_a_new_disk_counts_as_not_voting() -> None:
     replicas = [(1, "leader", 0), (2, "voter", 60_000), (3, "voter", 60_000), (3, "observer", 0)]
-    state = QuorumInfo(1, 1, 9, tuple(QuorumNodeInfo(id, role, role, 9, 0, silent) for id, role, silent in replicas))
+    state = QuorumInfo(
+        leader=1,
+        epoch=1,
+        high_watermark=9,
+        replicas=tuple(
+            QuorumNodeInfo(id, directory_id=role, role=role, end_offset=9, lag=0, silent_ms=silent)
+            for id, role, silent in replicas
+        ),
+    )
     assert voting_nodes(state) == {1, 2}

@@ -140,7 +140,9 @@ def test_other_servers_get_the_token_only_on_request(moldau, login, authorizatio
 def test_an_open_registry_client_sends_the_newest_token(moldau, login, authorizations, tmp_path, monkeypatch):
     moldau(f"{login} --registry {REGISTRY}")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    with closing(client_of(RestLogin(REGISTRY, None, None, (), 1.0))) as registry:
+    with closing(
+        client_of(RestLogin(REGISTRY, profile=None, command_config=None, settings=(), timeout_s=1.0))
+    ) as registry:
         registry.subjects()
         moldau("login")
         registry.subjects()

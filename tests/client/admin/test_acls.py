@@ -14,7 +14,13 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.authorized_broker import SETTINGS
 
 ENTRY = AclBinding(
-    AclResourceType.TOPIC, "t", PatternType.LITERAL, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW
+    AclResourceType.TOPIC,
+    name="t",
+    pattern=PatternType.LITERAL,
+    principal="User:a",
+    host="*",
+    operation=AclOperation.READ,
+    permission=AclPermissionType.ALLOW,
 )
 
 

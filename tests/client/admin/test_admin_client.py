@@ -91,7 +91,10 @@ def test_topics_are_sorted_and_have_their_partitions(fake: FakeAdmin, cluster: A
     found = cluster.topics()
     assert [item.name for item in found] == ["a", "b"]
     assert found[0].id == "a-b_c"
-    assert found[0].partitions == (PartitionInfo(0, 1, (1, 2), (1,)), PartitionInfo(1, -1, (1,), ()))
+    assert found[0].partitions == (
+        PartitionInfo(0, 1, (1, 2), (1,)),
+        PartitionInfo(id=1, leader=-1, replicas=(1,), isr=()),
+    )
     assert found[0].replication_factor == 2
 
 

@@ -44,9 +44,17 @@ def test_the_cluster_state_has_brokers_topics_and_authorized_operations(
 
 
 def test_brokers_that_are_missing_are_found_from_the_replicas() -> None:
-    parts = (PartitionInfo(0, 1, (1, 2), (1,)), PartitionInfo(1, -1, (3,), ()), PartitionInfo(2, 3, (3, 1), (3,)))
+    parts = (
+        PartitionInfo(0, 1, (1, 2), (1,)),
+        PartitionInfo(id=1, leader=-1, replicas=(3,), isr=()),
+        PartitionInfo(2, 3, (3, 1), (3,)),
+    )
     state = ClusterState(
-        "c", 1, (BrokerNode(1, "a", 1, None),), (TopicDescription("t", "", False, parts),), frozenset({4})
+        "c",
+        1,
+        (BrokerNode(id=1, host="a", port=1, rack=None),),
+        (TopicDescription("t", "", False, parts),),
+        frozenset({4}),
     )
     assert state.missing == {2, 3, 4}
     assert state.leaders == {("t", 0): 1}

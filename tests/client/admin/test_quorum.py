@@ -98,7 +98,10 @@ def test_log_directories_are_collected_from_every_broker(monkeypatch: pytest.Mon
     result = DescribeLogDirsResult(0, "/d", [topic], total_bytes=1000, usable_bytes=700)
     fake = answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(results=[result])})
     found = log_dirs.log_directories(CONNECTION)
-    assert found == [LogDirDescription(node, "/d", 0, 2, 150, 1000, 700) for node in (1, 2)]
+    assert found == [
+        LogDirDescription(broker=node, path="/d", error=0, partitions=2, bytes=150, total_bytes=1000, usable_bytes=700)
+        for node in (1, 2)
+    ]
     assert [each for each in fake.asked if isinstance(each, int)] == [1, 2]
     answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(error_code=31)})
     with pytest.raises(KafkaError):
@@ -117,9 +120,9 @@ def test_the_quorum_lists_each_replica_with_its_role_and_lag(monkeypatch: pytest
     found = quorum.quorum(CONNECTION)
     assert (found.leader, found.epoch, found.high_watermark) == (1, 5, 88)
     assert found.replicas == (
-        QuorumNodeInfo(1, uuid_text(b"\1" * 16), "leader", 90, 0),
-        QuorumNodeInfo(2, uuid_text(b"\2" * 16), "voter", 80, 10),
-        QuorumNodeInfo(3, uuid_text(b"\3" * 16), "observer", 70, 20),
+        QuorumNodeInfo(id=1, directory_id=uuid_text(b"\1" * 16), role="leader", end_offset=90, lag=0),
+        QuorumNodeInfo(id=2, directory_id=uuid_text(b"\2" * 16), role="voter", end_offset=80, lag=10),
+        QuorumNodeInfo(id=3, directory_id=uuid_text(b"\3" * 16), role="observer", end_offset=70, lag=20),
     )
 
 
@@ -158,8 +161,8 @@ def test_classic_member_assignments_are_decoded_in_any_version(monkeypatch: pyte
 def test_supported_apis_include_unknown_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, {})
     assert features.supported_apis(CONNECTION) == [
-        ApiVersionRange(0, "Produce", 3, 13),
-        ApiVersionRange(9999, "", 0, 0),
+        ApiVersionRange(key=0, name="Produce", min_version=3, max_version=13),
+        ApiVersionRange(key=9999, name="", min_version=0, max_version=0),
     ]
 
 

@@ -34,7 +34,10 @@ class Connect:
         self.held: dict[str, Mapping[str, str]] = {}
 
     def connectors(self) -> list[ConnectorStatus]:
-        return [ConnectorStatus(name, "source", "RUNNING", "", (), config) for name, config in self.held.items()]
+        return [
+            ConnectorStatus(name, kind="source", state="RUNNING", worker="", tasks=(), config=config)
+            for name, config in self.held.items()
+        ]
 
     def change(self, name: str, config: Mapping[str, str]) -> None:
         self.held[name] = config

@@ -34,4 +34,4 @@ def test_an_internal_topic_is_listed_only_if_it_is_named(connection: Connection)
 def test_internal_topics_are_recognized_by_flag_or_name() -> None:
     for name, internal in (("__x", False), ("a", True), ("_moldau-applied", False)):
         assert is_internal(TopicDescription(name, "", internal, ()))
-    assert not is_internal(TopicDescription("a", "", False, ()))
+    assert not is_internal(TopicDescription("a", id="", internal=False, partitions=()))

@@ -134,10 +134,25 @@ def test_a_full_disk_is_found_as_a_lasting_cause(tmp_path: Path) -> None:
 
 
 def test_a_failed_log_directory_is_reported() -> None:
-    well = LogDirDescription(1, "/a", 0, 1, 10, 1 << 40, 1 << 30)
-    unknown = LogDirDescription(1, "/a", 0, 1, 10, -1, -1)
+    well = LogDirDescription(
+        broker=1, path="/a", error=0, partitions=1, bytes=10, total_bytes=1 << 40, usable_bytes=1 << 30
+    )
+    unknown = LogDirDescription(broker=1, path="/a", error=0, partitions=1, bytes=10, total_bytes=-1, usable_bytes=-1)
     assert check_log_dirs([well, unknown]) is None
-    failed = check_log_dirs([well, LogDirDescription(2, "/b", ErrorCode.KAFKA_STORAGE_ERROR, 0, 0, -1, -1)])
+    failed = check_log_dirs(
+        [
+            well,
+            LogDirDescription(
+                broker=2,
+                path="/b",
+                error=ErrorCode.KAFKA_STORAGE_ERROR,
+                partitions=0,
+                bytes=0,
+                total_bytes=-1,
+                usable_bytes=-1,
+            ),
+        ]
+    )
     assert str(failed) == "log directory /b of broker 2 has failed: KAFKA_STORAGE_ERROR"
 
 

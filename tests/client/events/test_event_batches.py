@@ -17,7 +17,8 @@ def test_events_round_trip_through_a_batch(stream: str, events: list[tuple[str, 
     batch = RecordBatch(encode_events([(stream, version - 1, [(*event, b"") for event in events])], id, 99))
     assert batch.is_intact()
     assert list(read_events(batch)) == [
-        EventRecord(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
+        EventRecord(offset=number, time_ms=99, stream=stream, version=version + number, type=type, id=id, data=data)
+        for number, (type, data) in enumerate(events)
     ]
 
 
@@ -33,7 +34,7 @@ def test_one_append_is_written_like_any_writes(
     stream: str, expected: int, events: list[tuple[str, bytes, bytes]], id: str, trace: str
 ) -> None:
     general = encode_events([(stream, expected, events)], id, 99, trace)
-    assert encode_append(stream, expected, events, id, 99, trace) == general
+    assert encode_append(stream, expected, events, id, now_ms=99, trace=trace) == general
 
 
 def test_other_readers_see_plain_records() -> None:
@@ -44,11 +45,14 @@ def test_other_readers_see_plain_records() -> None:
 
 def test_records_of_other_writers_are_read() -> None:
     records = [
-        Record(5, 100, b"a", None, [("other", None), ("moldau.version", b"2")]),
-        Record(6, 98, None, b"x" * 300, [("moldau.type", b"t")]),
+        Record(offset=5, timestamp=100, key=b"a", value=None, headers=[("other", None), ("moldau.version", b"2")]),
+        Record(offset=6, timestamp=98, key=None, value=b"x" * 300, headers=[("moldau.type", b"t")]),
     ]
     found = list(read_events(RecordBatch(build_batch(records, base_offset=5, compression="zstd"))))
-    assert found == [EventRecord(5, 100, "a", 2, "", "", b""), EventRecord(6, 98, "", 0, "t", "", b"x" * 300)]
+    assert found == [
+        EventRecord(offset=5, time_ms=100, stream="a", version=2, type="", id="", data=b""),
+        EventRecord(offset=6, time_ms=98, stream="", version=0, type="t", id="", data=b"x" * 300),
+    ]
 
 
 def test_a_damaged_record_raises_corrupt_data() -> None:

@@ -46,7 +46,11 @@ def test_lag_is_measured_in_records_and_seconds(brokers: BrokerPool, shared_conn
 
 def test_partitions_with_unknown_offsets_are_counted_apart() -> None:
     group = GroupDescription("g", "stable", "classic", 1)
-    parts = (PartitionLag("t", 0, None, 5), PartitionLag("t", 1, 3, None), PartitionLag("t", 2, 3, 4))
+    parts = (
+        PartitionLag("t", partition=0, committed=None, end=5),
+        PartitionLag("t", partition=1, committed=3, end=None),
+        PartitionLag("t", partition=2, committed=3, end=4),
+    )
     lag = GroupLag(group, parts)
     assert (lag.records, lag.unknown, lag.seconds(0)) == (1, 2, None)
 

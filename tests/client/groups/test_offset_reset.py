@@ -80,7 +80,7 @@ def test_the_plan_has_the_new_offset_of_each_partition(target: ResetTarget, news
 
 def test_a_move_needs_somewhere_to_start() -> None:
     assert plan(ResetTarget(ResetStrategy.SHIFT, -1), {("a", 0): 12}, {("a", 0): HELD["a", 0]}) == [
-        OffsetChange("a", 0, 12, 11)
+        OffsetChange("a", partition=0, current=12, new=11)
     ]
     with pytest.raises(ValueError, match="a-1 has no committed offset"):
         plan(ResetTarget(ResetStrategy.SHIFT, 1), {("a", 0): 12}, HELD)
@@ -102,7 +102,10 @@ def test_no_step_leaves_the_partition(
 
 def test_a_plan_file_is_parsed_and_a_bad_line_named() -> None:
     lines = ["# mine", "b,0,5", "", "a, 1, 7", "b,0,6"]
-    assert read_plan(lines, {("b", 0): 2}) == [OffsetChange("a", 1, None, 7), OffsetChange("b", 0, 2, 6)]
+    assert read_plan(lines, {("b", 0): 2}) == [
+        OffsetChange("a", partition=1, current=None, new=7),
+        OffsetChange("b", partition=0, current=2, new=6),
+    ]
     for wrong in ("a,1", "a,x,1", "a,1,-1", "a,²,1"):
         with pytest.raises(ValueError, match="line 1"):
             read_plan([wrong], {})

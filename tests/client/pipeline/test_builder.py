@@ -27,13 +27,21 @@ COPY = ProgramReport("copy", NodeState.RUNNING, [TopologyStep("source")], inputs
 
 def cluster(*topics: str) -> ClusterState:
     described = (TopicDescription(name, name, False, (PartitionInfo(0, 1, (1,), (1,)),)) for name in topics)
-    return ClusterState("", 1, (BrokerNode(1, "here", 1, None),), tuple(described))
+    return ClusterState("", 1, (BrokerNode(id=1, host="here", port=1, rack=None),), tuple(described))
 
 
 def group(name: str, *topics: str, client: str | None = None, assignor: str = "range") -> GroupDescription:
-    members = () if client is None else (MemberDescription("m", client, "", None, ()),)
+    members = () if client is None else (MemberDescription("m", client, host="", instance_id=None, assignment=()),)
     offsets = {(topic, 0): 4 for topic in topics}
-    return GroupDescription(name, "stable" if members else "empty", "classic", 1, assignor, members, offsets)
+    return GroupDescription(
+        name,
+        state="stable" if members else "empty",
+        kind="classic",
+        coordinator=1,
+        assignor=assignor,
+        members=members,
+        committed=offsets,
+    )
 
 
 def test_programs_and_sinks_are_discovered_by_their_groups() -> None:
@@ -111,7 +119,9 @@ def test_records_that_came_while_nobody_looked_are_not_a_current_rate() -> None:
     ],
 )
 def test_a_connector_that_waits_for_the_end_of_an_outage_is_marked(trace: str, is_waiting: bool) -> None:
-    connector = ConnectorStatus("out", "sink", "RUNNING", "w", (TaskStatus(0, "RUNNING", "w", trace),), {})
+    connector = ConnectorStatus(
+        name="out", kind="sink", state="RUNNING", worker="w", tasks=(TaskStatus(0, "RUNNING", "w", trace),), config={}
+    )
     (node,) = build_graph(PipelineSample(cluster(), connect=ConnectStatus((connector,)))).nodes
     assert node.is_waiting == is_waiting
 
@@ -128,7 +138,9 @@ def test_kafka_connect_has_topics_and_failures_but_no_counts() -> None:
         server.start()
         poller = ConnectPoller(ConnectClient(server.address))
         graph = build_graph(PipelineSample(cluster("db.orders"), connect=poller.poll()))
-        wrong = PartPoller(PartAddress("", server.address), ProgramReport, {}, 30, "").poll()
+        wrong = PartPoller(
+            PartAddress("", server.address), ProgramReport, settings={}, timeout_s=30, status_dir=""
+        ).poll()
     source = graph.nodes[0]
     assert (source.state, source.records, source.detail) == (NodeState.FAILED, None, "Postgres")
     assert source.errors == (PipelineError("org.DataException: no schema", fatal=True),)

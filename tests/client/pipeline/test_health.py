@@ -39,12 +39,21 @@ from moldau.core.protocol.mirrors import MirrorProblem, PartitionReport, SyncRep
 TIMEOUT_S = 10
 A, B = ("a", 0), ("b", 0)
 TOPICS = tuple(TopicDescription(name, name, False, (PartitionInfo(0, 1, (1,), (1,)),)) for name in "ab")
-CLUSTER = ClusterState("", 1, (BrokerNode(1, "here", 1, None),), TOPICS)
+CLUSTER = ClusterState("", 1, (BrokerNode(id=1, host="here", port=1, rack=None),), TOPICS)
 
 
 def group(offsets, members=((A, B),), name="g", kind="classic", **more):
     described = tuple(MemberDescription(f"m{n}", "c", "", None, keys) for n, keys in enumerate(members))
-    return GroupDescription(name, "stable" if members else "empty", kind, 1, "range", described, offsets, **more)
+    return GroupDescription(
+        name,
+        state="stable" if members else "empty",
+        kind=kind,
+        coordinator=1,
+        assignor="range",
+        members=described,
+        committed=offsets,
+        **more,
+    )
 
 
 def sample(*groups, a=1000, b=1000, **parts):
@@ -119,7 +128,7 @@ CASES = {
     "a queue finishes nothing": (lambda t: queue(redelivered=t), BLOCKED | {1: "degraded"}),
     "a queue rejects once": (lambda t: queue(accepted=t, rejected=7 + (t >= 3)), OK | {3: "degraded", 13: "ok"}),
     "its jobs wait for a retry": (
-        lambda t: replace(queue(), in_flight={"g": InFlight({}, {}, {}, {A: 9})}),
+        lambda t: replace(queue(), in_flight={"g": InFlight(locked={}, blocked={}, counts={}, delayed={A: 9})}),
         {0: "degraded"},
     ),
     "its counters restart": (lambda t: queue(accepted=t, rejected=7 * (t < 3)), OK),

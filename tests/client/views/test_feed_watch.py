@@ -16,7 +16,9 @@ from tests.support.security.limited_user import team_in
 
 
 def view_of(program, topic):
-    return ViewDeclaration(program, topic, topic, f"id of {topic}", ViewKind.UPDATING, {"n": "INTEGER"})
+    return ViewDeclaration(
+        program, name=topic, topic=topic, topic_id=f"id of {topic}", kind=ViewKind.UPDATING, columns={"n": "INTEGER"}
+    )
 
 
 def pipeline(source_state):

@@ -141,14 +141,14 @@ def frame_null_client_id(ask: Ask) -> None:
     """A null client id, and an empty one, are fine."""
     body = frame(MetadataRequest([]), 1, 1)[len(head(3, 1)) :]
     for client in (None, b""):
-        answered(ask, f"client id {client!r}", head(3, 1, 7, client) + body)
+        answered(ask, f"client id {client!r}", head(key=3, version=1, correlation=7, client=client) + body)
 
 
 @scenario
 def frame_client_id_not_utf8(ask: Ask) -> None:
     """Nor does a client id have to be UTF-8."""
     body = frame(MetadataRequest([]), 1, 1)[len(head(3, 1)) :]
-    answered(ask, "bad UTF-8", head(3, 1, 7, b"\xff\xfe") + body)
+    answered(ask, "bad UTF-8", head(key=3, version=1, correlation=7, client=b"\xff\xfe") + body)
 
 
 @scenario

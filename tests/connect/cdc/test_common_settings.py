@@ -129,5 +129,8 @@ def test_a_stored_offset_is_read() -> None:
         "moldau_snapshot": f'[{{"table":["public","orders"],"cursor":{cursor}}}]',
     }
     pending = PendingTable(ORDERS, cursor=Cursor(["id"], [23], False, ["7"]))
-    assert from_position(stored) == (StreamPlace(100, 130, 2, 120, 5, 9), [pending])
+    assert from_position(stored) == (
+        StreamPlace(lsn=100, commit=130, changes=2, change_lsn=120, xid=5, time_us=9),
+        [pending],
+    )
     assert from_position({"lsn": 100, "snapshot": "INITIAL", "snapshot_completed": False}) == (None, [])

@@ -118,8 +118,12 @@ def test_malformed_records_are_skipped(value: bytes, caplog: pytest.LogCaptureFi
 def test_a_late_status_does_not_hide_the_owners() -> None:
     state = StatusState()
     key = task_key(TaskId("a", 0))
-    owners = Status(TaskState.RUNNING, None, "new:8083", 9, None, StatusDetails("new"))
-    late = Status(TaskState.FAILED, "fenced", "old:8083", 3, None, StatusDetails("old"))
+    owners = Status(
+        TaskState.RUNNING, trace=None, worker_id="new:8083", generation=9, version=None, moldau=StatusDetails("new")
+    )
+    late = Status(
+        TaskState.FAILED, trace="fenced", worker_id="old:8083", generation=3, version=None, moldau=StatusDetails("old")
+    )
     for status in (owners, late):
         state.replay(0, key, msgspec.json.encode(status))
     assert state.written_by(key, "new") == owners

@@ -66,18 +66,18 @@ class Row(msgspec.Struct):
 
 ROW = Row(
     DAY,
-    MOMENT,
-    MOMENT,
-    time(1),
-    timedelta(seconds=1),
-    Decimal("1.5"),
-    Decimal("0.127"),
-    [DAY, None],
-    b"\xff\0",
-    {"a": 1},
-    None,
-    float("inf"),
-    MOMENT.replace(microsecond=0),
+    at=MOMENT,
+    zoned=MOMENT,
+    opens=time(1),
+    lasts=timedelta(seconds=1),
+    price=Decimal("1.5"),
+    ratio=Decimal("0.127"),
+    days=[DAY, None],
+    blob=b"\xff\0",
+    tags={"a": 1},
+    stock=None,
+    limit=float("inf"),
+    paid=MOMENT.replace(microsecond=0),
 )
 
 

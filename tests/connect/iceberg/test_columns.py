@@ -46,7 +46,7 @@ def test_two_tasks_add_columns_at_any_depth(lake: Lake) -> None:
     first = lake.sink()
     first.put(records_of([{"n": 0, "items": [{"a": 1}], "tags": [], "x.y": {"a": 1}}]))
     wide = {"items": [{"a": 1, "b": 2.5}], "tags": ["new"], "x.y": {"a": 1, "b": True}}
-    drain(lake.sink(partition=1), [SinkRecord("logs", 1, 0, None, wide | {"n": 1})])
+    drain(lake.sink(partition=1), [SinkRecord("logs", partition=1, offset=0, key=None, value=wide | {"n": 1})])
     drain(first, records_of([wide | {"n": 2}], 1))
     narrow = {"n": 0, "items": [{"a": 1, "b": None}], "tags": None, "x.y": {"a": 1, "b": None}}
     assert lake.rows() == [narrow, wide | {"n": 1}, wide | {"n": 2}]

@@ -16,7 +16,15 @@ DAY_MS = 86_400_000
 
 
 def file(digit: str) -> JournalFile:
-    return JournalFile(f"/var/log/journal/{'f' * 32}/system.journal", digit * 32, "d" * 32, 1, 99, 0, is_archived=False)
+    return JournalFile(
+        path=f"/var/log/journal/{'f' * 32}/system.journal",
+        id=digit * 32,
+        sequence_id="d" * 32,
+        first=1,
+        last=99,
+        first_us=0,
+        is_archived=False,
+    )
 
 
 def test_both_stored_forms_are_read() -> None:
@@ -51,7 +59,10 @@ def test_each_flush_has_its_own_mark() -> None:
 def test_the_time_of_a_files_last_entry_is_stored() -> None:
     stored = {"cursor": CURSOR, "files": f"{'a' * 16}:2::ff,{'b' * 16}:70:complete:100"}
     offset = JournalOffset(stored)
-    assert [offset.of(file(digit)) for digit in "ab"] == [FileOffset(2, time_us=255), FileOffset(70, True, None, 256)]
+    assert [offset.of(file(digit)) for digit in "ab"] == [
+        FileOffset(2, time_us=255),
+        FileOffset(sequence=70, is_complete=True, missing_ms=None, time_us=256),
+    ]
     assert offset.position() == stored
 
 

@@ -18,14 +18,28 @@ def test_the_common_fields_come_first_and_keep_their_names() -> None:
 
 
 def test_a_line_without_a_time_has_that_of_its_reading() -> None:
-    assert value_of(ParsedLine(None, "info", "", {}), {"file": "/log"}, 9)["timestamp"] == 9
-    assert value_of(ParsedLine(None, "info", "", {}), {}, 9)["timestamp_missing"] is True
+    assert (
+        value_of(ParsedLine(timestamp=None, severity="info", message="", fields={}), {"file": "/log"}, 9)["timestamp"]
+        == 9
+    )
+    assert (
+        value_of(ParsedLine(timestamp=None, severity="info", message="", fields={}), {}, 9)["timestamp_missing"] is True
+    )
 
 
 def test_the_envelope_supplies_what_the_line_lacks() -> None:
     expected = {"timestamp": 7, "severity": "error", "message": "x"}
-    assert value_of(ParsedLine(None, None, "x", {}), {}, 9, 7, "error") == expected
-    assert value_of(ParsedLine(7, "error", "x", {}), {}, 9, 8, "info") == expected
+    assert (
+        value_of(
+            ParsedLine(timestamp=None, severity=None, message="x", fields={}),
+            own={},
+            read_ms=9,
+            time_ms=7,
+            severity="error",
+        )
+        == expected
+    )
+    assert value_of(ParsedLine(7, "error", "x", {}), own={}, read_ms=9, time_ms=8, severity="info") == expected
 
 
 def test_a_renamed_field_replaces_no_other() -> None:

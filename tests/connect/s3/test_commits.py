@@ -54,7 +54,12 @@ def run(store: MemoryStore, settings: Mapping[str, str], random: Random, hook: C
         sink.put(
             [
                 SinkRecord(
-                    "logs", 0, at, None, {"id": [at, copy], "luck": random.randrange(3)}, random.randrange(200_000)
+                    topic="logs",
+                    partition=0,
+                    offset=at,
+                    key=None,
+                    value={"id": [at, copy], "luck": random.randrange(3)},
+                    timestamp=random.randrange(200_000),
                 )
                 for at, copy in EXPECTED
                 if start <= at < offsets[PLACE]

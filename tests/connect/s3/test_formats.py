@@ -71,7 +71,19 @@ def test_byte_values_are_written_with_the_separator(separator: str, content: byt
 
 @pytest.mark.parametrize("codec", ["null", "deflate", "snappy", "bzip2"])
 def test_avro_files_are_written_for_values_keys_and_headers(codec: str) -> None:
-    records = [SinkRecord("logs", 0, at, key, ORDER, 0, [("h", b"v")], SCHEMA) for at, key in enumerate(["k", None])]
+    records = [
+        SinkRecord(
+            topic="logs",
+            partition=0,
+            offset=at,
+            key=key,
+            value=ORDER,
+            timestamp=0,
+            headers=[("h", b"v")],
+            value_schema=SCHEMA,
+        )
+        for at, key in enumerate(["k", None])
+    ]
     settings = {"format.class": "AvroFormat", "avro.codec": codec, "store.kafka.keys": "true"}
     found = written(records, {**settings, "store.kafka.headers": "true"})
     assert {key: list(fastavro.reader(io.BytesIO(content))) for key, content in found.items()} == {
@@ -82,7 +94,10 @@ def test_avro_files_are_written_for_values_keys_and_headers(codec: str) -> None:
 
 
 def test_tombstones_are_written_as_keys() -> None:
-    records = [SinkRecord("logs", 0, 0, "a", 1, 0, [("h", b"\xff")]), SinkRecord("logs", 0, 1, "b", None)]
+    records = [
+        SinkRecord(topic="logs", partition=0, offset=0, key="a", value=1, timestamp=0, headers=[("h", b"\xff")]),
+        SinkRecord("logs", partition=0, offset=1, key="b", value=None),
+    ]
     settings = {"store.kafka.keys": "true", "keys.format.class": "JsonFormat", "behavior.on.null.values": "write"}
     assert written(records, {**settings, "store.kafka.headers": "true", "headers.format.class": "JsonFormat"}) == {
         f"{STEM}.json": b"1\n",

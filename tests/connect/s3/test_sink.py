@@ -131,7 +131,7 @@ def test_long_field_values_stay_apart() -> None:
 
 
 def test_topics_that_are_routed_into_one_keep_their_names() -> None:
-    records = [SinkRecord("all", 0, 0, None, 1, original_topic=topic) for topic in "ab"]
+    records = [SinkRecord("all", partition=0, offset=0, key=None, value=1, original_topic=topic) for topic in "ab"]
     assert list(written(records, {})) == [f"topics/all/partition=0/{topic}+0+0000000000.json" for topic in "ab"]
 
 
@@ -153,7 +153,10 @@ def test_records_without_a_time_are_rejected_before_any_is_buffered(store: Memor
 def test_files_do_not_depend_on_batches(
     store: MemoryStore, settings: dict[str, str], starts: list[int], batch: int
 ) -> None:
-    records = [SinkRecord("logs", 0, at, None, at, ms) for at, ms in enumerate([500, 0, 1499, 1500, 2500])]
+    records = [
+        SinkRecord(topic="logs", partition=0, offset=at, key=None, value=at, timestamp=ms)
+        for at, ms in enumerate([500, 0, 1499, 1500, 2500])
+    ]
     sink = started(store, settings)
     sink.open([PLACE])
     for start in range(0, 5, batch):

@@ -40,4 +40,9 @@ def test_an_invalid_reset_field_is_rejected(kind: str, value: str) -> None:
 
 
 def test_a_plan_is_written_as_csv_lines() -> None:
-    assert plan_text([OffsetChange("a", 0, None, 5), OffsetChange("a", 1, 2, 7)]) == "a,0,5\na,1,7"
+    assert (
+        plan_text(
+            [OffsetChange("a", partition=0, current=None, new=5), OffsetChange("a", partition=1, current=2, new=7)]
+        )
+        == "a,0,5\na,1,7"
+    )

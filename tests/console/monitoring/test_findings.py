@@ -34,7 +34,15 @@ def found(
 ) -> list[tuple[Severity, str]]:
     fine = state(PartitionInfo(0, 1, (1, 2), (1, 2)))
     by_name = {lag.group.name: lag for lag in groups}
-    seen = ClusterSnapshot(int(NOW_S * 1000), cluster or fine, by_name, {}, directories, quorum, ())
+    seen = ClusterSnapshot(
+        at_ms=int(NOW_S * 1000),
+        state=cluster or fine,
+        groups=by_name,
+        silent={},
+        directories=directories,
+        quorum=quorum,
+        rates=(),
+    )
     every = findings(seen, lags or Trends(2), disks or Trends(1), blocked=blocked)
     assert all(each.step.endswith(".") for each in every)
     return [(each.severity, each.text) for each in every]
@@ -52,7 +60,11 @@ def test_a_healthy_cluster_has_no_findings() -> None:
 
 
 def test_down_brokers_and_unhealthy_partitions_are_reported() -> None:
-    parts = (PartitionInfo(0, -1, (3,), ()), PartitionInfo(1, 1, (1, 3), (1,)), PartitionInfo(2, 1, (1, 2, 3), (1, 2)))
+    parts = (
+        PartitionInfo(id=0, leader=-1, replicas=(3,), isr=()),
+        PartitionInfo(1, 1, (1, 3), (1,)),
+        PartitionInfo(2, 1, (1, 2, 3), (1, 2)),
+    )
     assert found(state(*parts)) == [
         (Severity.PROBLEM, "Broker 3 is down"),
         (Severity.PROBLEM, "1 offline partition: orders-0"),
@@ -63,12 +75,19 @@ def test_down_brokers_and_unhealthy_partitions_are_reported() -> None:
 
 
 def test_a_silent_controller_is_a_warning() -> None:
-    replicas = tuple(QuorumNodeInfo(node, "", "voter", 1, 0, 9000 if node == 3 else 10) for node in (1, 2, 3))
-    assert found(quorum=QuorumInfo(1, 1, 1, replicas)) == [(Severity.WARNING, "No contact to controller 3")]
+    replicas = tuple(
+        QuorumNodeInfo(id=node, directory_id="", role="voter", end_offset=1, lag=0, silent_ms=9000 if node == 3 else 10)
+        for node in (1, 2, 3)
+    )
+    assert found(quorum=QuorumInfo(leader=1, epoch=1, high_watermark=1, replicas=replicas)) == [
+        (Severity.WARNING, "No contact to controller 3")
+    ]
 
 
 def disk(usable: int, error: int = 0) -> LogDirDescription:
-    return LogDirDescription(1, "/data", error, 5, GIB, 100 * GIB, usable)
+    return LogDirDescription(
+        broker=1, path="/data", error=error, partitions=5, bytes=GIB, total_bytes=100 * GIB, usable_bytes=usable
+    )
 
 
 def test_a_disk_finding_links_to_its_broker() -> None:
@@ -91,7 +110,14 @@ def test_failed_full_and_filling_disks_are_reported() -> None:
 
 def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
     of = GroupDescription("g", "stable", "classic", 1, members=(MemberDescription("m", "c", "h", None, ()),) * members)
-    return GroupLag(of, (PartitionLag("orders", 0, 100, 1100, int((NOW_S - age_s) * 1000), **more),))
+    return GroupLag(
+        of,
+        (
+            PartitionLag(
+                "orders", partition=0, committed=100, end=1100, waiting_since_ms=int((NOW_S - age_s) * 1000), **more
+            ),
+        ),
+    )
 
 
 def test_group_findings_depend_on_the_trend_of_the_lag() -> None:
@@ -113,7 +139,10 @@ def test_the_lag_of_a_blocked_group_is_not_reported_again_but_its_loss_is() -> N
 
 
 def test_an_offset_after_the_log_end_is_a_warning() -> None:
-    parts = (PartitionLag("orders", 0, 500, 100), PartitionLag("orders", 1, 100, 100))
+    parts = (
+        PartitionLag("orders", partition=0, committed=500, end=100),
+        PartitionLag("orders", partition=1, committed=100, end=100),
+    )
     assert found(groups=(GroupLag(group().group, parts),)) == [
         (Severity.WARNING, "Group g may skip records: its offset is after the log end in 1 of its partitions")
     ]
@@ -128,10 +157,15 @@ def test_lost_records_of_a_group_without_members_are_a_warning() -> None:
 def test_failed_and_waiting_connectors_are_reported() -> None:
     tasks = (TaskStatus(0, "RUNNING", "w"), TaskStatus(1, "FAILED", "w", "no"))
     connectors = [
-        ConnectorStatus("a", "sink", "RUNNING", "w", tasks, {}),
-        ConnectorStatus("b", "sink", "FAILED", "w", (), {}),
+        ConnectorStatus(name="a", kind="sink", state="RUNNING", worker="w", tasks=tasks, config={}),
+        ConnectorStatus(name="b", kind="sink", state="FAILED", worker="w", tasks=(), config={}),
         ConnectorStatus(
-            "c", "sink", "RUNNING", "w", (TaskStatus(0, "RUNNING", "w", "waiting for the target: 503"),), {}
+            name="c",
+            kind="sink",
+            state="RUNNING",
+            worker="w",
+            tasks=(TaskStatus(0, "RUNNING", "w", "waiting for the target: 503"),),
+            config={},
         ),
     ]
     assert [each.text for each in connector_findings(connectors)] == [

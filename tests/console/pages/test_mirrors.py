@@ -72,7 +72,9 @@ def test_health_checks_mention_the_mirror(second_site, command, capsys):
 
 
 def test_a_query_of_a_mirrored_view_blames_the_mirror_and_not_the_program(second_site):
-    view = ViewDeclaration("billing", "orders", "orders", "", ViewKind.UPDATING, {})
+    view = ViewDeclaration(
+        program="billing", name="orders", topic="orders", topic_id="", kind=ViewKind.UPDATING, columns={}
+    )
     assert FeedWatch(Connection.build(second_site, "")).problems(view) == [
         "the mirror 'old', which feeds it, cannot copy"
     ]

@@ -64,7 +64,16 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         blue = site.connection("blue/admin")
         for connection, topic in ((red, "orders"), (red, "odd"), (blue, "orders"), (blue, "salaries")):
             Admin(connection).create_replicated_topic(topic, 1, -1, {})
-        view = ViewDeclaration("", "v", "v", "", ViewKind.UPDATING, {"email": "VARCHAR"}, ("email",), has_row_keys=True)
+        view = ViewDeclaration(
+            program="",
+            name="v",
+            topic="v",
+            topic_id="",
+            kind=ViewKind.UPDATING,
+            columns={"email": "VARCHAR"},
+            key=("email",),
+            has_row_keys=True,
+        )
         Admin(red).create_replicated_topic("by_email", 1, -1, {"moldau.view": msgspec.json.encode(view).decode()})
         producer = red.producer({})
         producer.produce("by_email", '{"email": "secret"}', "secret")

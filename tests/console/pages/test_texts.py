@@ -49,10 +49,10 @@ def evil(full: Full) -> Iterator[Full]:
         AclResourceType.GROUP,
         NAME,
         PatternType.LITERAL,
-        f"User:{NAME}",
-        "*",
-        AclOperation.READ,
-        AclPermissionType.ALLOW,
+        principal=f"User:{NAME}",
+        host="*",
+        operation=AclOperation.READ,
+        permission=AclPermissionType.ALLOW,
     )
     create_acls(connection, [acl])
     entity = {"user": NAME, "client-id": NAME}

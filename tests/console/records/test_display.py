@@ -54,9 +54,11 @@ def test_a_decoding_error_does_not_quote_a_masked_record() -> None:
     def decode(data: bytes, *_: object) -> DecodedValue:
         return DecodedValue(None, 3, "AVRO", f"cannot read {data!r}")
 
-    record = DisplayDecoder("t", EMAIL, decode).shown(0, Record(0, 0, None, b'{"email": "secret"}'))
+    record = DisplayDecoder("t", EMAIL, decode).shown(
+        0, Record(offset=0, timestamp=0, key=None, value=b'{"email": "secret"}')
+    )
     assert "secret" not in repr(record)
-    open_one = DisplayDecoder("t", TopicMask(), decode).shown(0, Record(0, 0, None, b"x"))
+    open_one = DisplayDecoder("t", TopicMask(), decode).shown(0, Record(offset=0, timestamp=0, key=None, value=b"x"))
     assert "cannot read" in open_one.value.problem
 
 
@@ -91,13 +93,17 @@ def test_masking_keeps_digits_and_hides_undecoded_protobuf_data() -> None:
     assert "0.12345678901234567891" in shown(b'{"email": "a", "n": 0.12345678901234567891}', EMAIL).value.text
     value = {"more": {"@bytes": "secret"}, "@unknown_fields": {"1": ["secret"]}}
     assert "secret" not in repr(
-        DisplayDecoder("t", EMAIL, lambda *_: DecodedValue(value, 1, "PROTOBUF")).shown(0, Record(0, 0, None, b"x"))
+        DisplayDecoder("t", EMAIL, lambda *_: DecodedValue(value, 1, "PROTOBUF")).shown(
+            0, Record(offset=0, timestamp=0, key=None, value=b"x")
+        )
     )
 
 
 def test_exports_keep_bytes_that_are_not_decoded() -> None:
-    record = Record(0, 0, None, b"\0\0\0\0\0\xff")
-    failed = DisplayDecoder("t", TopicMask(), lambda *_: DecodedValue(None, 0, "", "no such schema")).shown(0, record)
+    record = Record(offset=0, timestamp=0, key=None, value=b"\0\0\0\0\0\xff")
+    failed = DisplayDecoder(
+        "t", TopicMask(), lambda *_: DecodedValue(value=None, schema_id=0, kind="", problem="no such schema")
+    ).shown(0, record)
     decoded = DisplayDecoder("t", TopicMask(), lambda *_: DecodedValue({"a": 1}, 0, "AVRO")).shown(0, record)
     assert as_object(failed)["value_base64"] == as_object(decoded, raw=True)["value_base64"] == record.value
     assert as_object(decoded)["value"] == {"a": 1}

@@ -59,8 +59,8 @@ def test_every_row_writes_its_default_so_that_it_parses_back() -> None:
 def test_option_types_have_their_kafka_names() -> None:
     kinds = {row.key: row.kind for row in table(Sample).values()}
     assert kinds == {"size.bytes": "INT", "ratio": "DOUBLE", "on": "BOOLEAN", "policy": "LIST", "name": "STRING"}
-    assert Option("a", "", int, 1, "").kind == "LONG"
-    assert Option("a", "", int, 1, "", at_most=SHORT_MAX).kind == "SHORT"
+    assert Option("a", field="", type=int, default=1, doc="").kind == "LONG"
+    assert Option("a", field="", type=int, default=1, doc="", at_most=SHORT_MAX).kind == "SHORT"
 
 
 @pytest.mark.parametrize(

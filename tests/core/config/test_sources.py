@@ -15,11 +15,11 @@ from tests.support.text_encodings import saved
 OPTIONS = {
     row.key: row
     for row in (
-        Option("log.dirs", "", tuple, (), ""),
-        Option("node.id", "", int, 1, "", at_least=0),
-        Option("num.partitions", "", int, 1, "", at_least=1),
-        Option("log.retention.ms", "", int, 1, "", at_least=-1),
-        Option("auto.create.topics.enable", "", bool, True, ""),
+        Option("log.dirs", field="", type=tuple, default=(), doc=""),
+        Option("node.id", field="", type=int, default=1, doc="", at_least=0),
+        Option("num.partitions", field="", type=int, default=1, doc="", at_least=1),
+        Option("log.retention.ms", field="", type=int, default=1, doc="", at_least=-1),
+        Option("auto.create.topics.enable", field="", type=bool, default=True, doc=""),
         Option("moldau.durability", "", str, "synced", "", choices=("synced", "page-cache")),
         Option("compression.type", "", str, "producer", "", acted_on=False),
     )
@@ -207,7 +207,7 @@ def test_all_errors_are_reported_at_once_with_their_sources() -> None:
 
 
 def test_a_secret_on_the_command_line_is_warned_of() -> None:
-    options = {"a.password": Option("a.password", "", str, "", "", secret=True)}
+    options = {"a.password": Option("a.password", field="", type=str, default="", doc="", secret=True)}
     for source, warned in (("flags", True), ("environment", False)):
         given = {"a.password": RawSetting("hunter2", "-X a.password")} if source == "flags" else {}
         variables = {} if given else {"MOLDAU_A_PASSWORD": "hunter2"}

@@ -33,12 +33,15 @@ def test_a_built_batch_is_intact_and_has_its_records() -> None:
     data = batches.build([CoordinatorRecord(b"k", b"v"), CoordinatorRecord(b"gone", None)], 123)
     batch = RecordBatch(data)
     assert batch.is_intact()
-    assert list(batch.records()) == [Record(0, 123, b"k", b"v"), Record(1, 123, b"gone", None)]
+    assert list(batch.records()) == [
+        Record(0, 123, b"k", b"v"),
+        Record(offset=1, timestamp=123, key=b"gone", value=None),
+    ]
     assert (batch.producer_id, batch.attributes, batch.size) == (-1, 0, len(data))
 
 
 def test_a_record_without_a_key_has_an_empty_one() -> None:
-    assert batches.read_plain(build_batch([Record(0, 1, None, b"v")])) == [(b"", b"v")]
+    assert batches.read_plain(build_batch([Record(offset=0, timestamp=1, key=None, value=b"v")])) == [(b"", b"v")]
 
 
 def special(**how: Any) -> bytes:
@@ -58,7 +61,7 @@ def test_only_plain_batches_are_read_the_quick_way() -> None:
     [(b"\0\0\0\1", ControlRecordType.COMMIT), (b"\0\0\0\0", ControlRecordType.ABORT), (b"\0\0\0\2", None), (b"", None)],
 )
 def test_a_control_batch_tells_commit_from_abort(key: bytes, end: ControlRecordType | None) -> None:
-    data = build_batch([Record(0, 1, key, b"")], control=True)
+    data = build_batch([Record(offset=0, timestamp=1, key=key, value=b"")], control=True)
     assert batches.transaction_end(batches.read(data)) is end
 
 

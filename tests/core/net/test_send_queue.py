@@ -84,12 +84,12 @@ class Ends:
         self.budget = MemoryBudget(1 << 20)
         self.events: list[str] = []
         self.outbox = SendQueue(
-            asyncio.get_running_loop(),
-            self.near.fileno(),
-            self.cold,
-            self.budget,
-            lambda: self.events.append("drained"),
-            lambda: self.events.append("broken"),
+            loop=asyncio.get_running_loop(),
+            descriptor=self.near.fileno(),
+            cold_reads=self.cold,
+            budget=self.budget,
+            on_drained=lambda: self.events.append("drained"),
+            on_broken=lambda: self.events.append("broken"),
         )
 
     async def read(self, size: int) -> bytes:

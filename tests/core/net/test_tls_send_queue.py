@@ -42,13 +42,13 @@ class Ends:
         self.budget = MemoryBudget(1 << 20)
         self.events: list[str] = []
         self.outbox = TlsSendQueue(
-            self.transport,
-            asyncio.get_running_loop(),
-            near.fileno(),
-            self.cold,
-            self.budget,
-            lambda: self.events.append("drained"),
-            lambda: self.events.append("broken"),
+            encryptor=self.transport,
+            loop=asyncio.get_running_loop(),
+            descriptor=near.fileno(),
+            cold_reads=self.cold,
+            budget=self.budget,
+            on_drained=lambda: self.events.append("drained"),
+            on_broken=lambda: self.events.append("broken"),
         )
 
     async def secured(self) -> None:

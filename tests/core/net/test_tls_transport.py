@@ -65,7 +65,12 @@ def run(loop: str, body: Callable[[Ear, socket.socket], Coroutine[Any, Any, None
 
         def take(accepted: socket.socket) -> None:
             transport = TlsTransport(
-                asyncio.get_running_loop(), accepted, server_context(), ear, TlsBuffers(), ear.missing
+                loop=asyncio.get_running_loop(),
+                connection=accepted,
+                context=server_context(),
+                protocol=ear,
+                scratch=TlsBuffers(),
+                missing=ear.missing,
             )
             if transport.get_extra_info("peername") != own:  # another test's client, whose server had this port
                 accepted.close()

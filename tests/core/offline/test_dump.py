@@ -18,7 +18,7 @@ def test_an_unknown_kind_of_file_is_rejected(tmp_path: Path) -> None:
 
 
 def test_a_corrupt_batch_is_reported_and_skipped(tmp_path: Path) -> None:
-    batches = [build_batch([Record(n, 1, None, b"v", ())], base_offset=n) for n in range(2)]
+    batches = [build_batch([Record(n, timestamp=1, key=None, value=b"v", headers=())], base_offset=n) for n in range(2)]
     path = tmp_path / f"{0:020d}.log"
     path.write_bytes(batches[0][:-1] + b"?" + batches[1])
     said: list[str] = []

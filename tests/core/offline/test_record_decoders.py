@@ -12,7 +12,7 @@ from moldau.core.protocol.stored.metadata import TopicRecord
 
 
 def decoded(path: str, key: bytes | None, value: bytes | None, *, control: bool = False) -> tuple[object, object]:
-    batch = RecordBatch(build_batch([Record(0, 1, key, value, ())], control=control))
+    batch = RecordBatch(build_batch([Record(offset=0, timestamp=1, key=key, value=value, headers=())], control=control))
     (record,) = batch.records()
     return decoder_for(path)(batch, record)
 
@@ -35,7 +35,7 @@ def test_metadata_records_are_decoded_by_their_directory() -> None:
 def test_group_offset_records_are_decoded() -> None:
     path = "/d/__consumer_offsets-3/0.log"
     key = offset_key(OffsetKey("g", "t", 1))
-    offset = OffsetAndMetadata(7, -1, "", 5, -1)
+    offset = OffsetAndMetadata(offset=7, leader_epoch=-1, metadata="", committed_ms=5, expires_ms=-1)
     shown_key, shown = decoded(path, key, offset_value(offset))
     assert shown_key == {"group_id": "g", "topic": "t", "partition": 1}
     assert isinstance(shown, dict)

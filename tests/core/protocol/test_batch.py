@@ -97,14 +97,18 @@ def test_the_header_is_laid_out_as_kafka_lays_it_out() -> None:
 
 
 def test_offsets_may_have_gaps() -> None:
-    made = [Record(10, 1, None, b"a"), Record(14, 1, None, b"b")]
+    made = [Record(offset=10, timestamp=1, key=None, value=b"a"), Record(offset=14, timestamp=1, key=None, value=b"b")]
     batch = RecordBatch(build_batch(made, base_offset=10))
     assert [record.offset for record in batch.records()] == [10, 14]
     assert batch.next_offset == 15
 
 
 def test_with_append_time_every_record_has_the_batchs_time() -> None:
-    data = sealed(build_batch(numbered([Record(0, 5, None, b"")] * 2, 0)), attributes=APPEND_TIME, max_timestamp=99)
+    data = sealed(
+        build_batch(numbered([Record(offset=0, timestamp=5, key=None, value=b"")] * 2, 0)),
+        attributes=APPEND_TIME,
+        max_timestamp=99,
+    )
     assert [record.timestamp for record in RecordBatch(data).records()] == [99, 99]
 
 
@@ -124,15 +128,15 @@ def test_aiokafka_reads_ours_and_we_read_aiokafkas(compression: int) -> None:
 
 
 def test_batches_stand_one_behind_the_other() -> None:
-    one = build_batch([Record(0, 1, None, b"a")])
-    two = build_batch([Record(1, 1, None, b"b")], base_offset=1)
+    one = build_batch([Record(offset=0, timestamp=1, key=None, value=b"a")])
+    two = build_batch([Record(offset=1, timestamp=1, key=None, value=b"b")], base_offset=1)
     assert [batch.base_offset for batch in read_batches(one + two)] == [0, 1]
     assert list(read_batches(b"")) == []
 
 
 @pytest.mark.parametrize("left", [1, 11, 12, 60, 61, 68])
 def test_a_last_batch_that_is_cut_ends_a_fetch_and_breaks_a_log(left: int) -> None:
-    data = build_batch([Record(0, 1, None, b"a")])
+    data = build_batch([Record(offset=0, timestamp=1, key=None, value=b"a")])
     assert left < len(data)
     assert len(list(read_batches(data + data[:left], cut_tail=True))) == 1
     with pytest.raises(CorruptData):
@@ -140,7 +144,7 @@ def test_a_last_batch_that_is_cut_ends_a_fetch_and_breaks_a_log(left: int) -> No
 
 
 def test_a_wrong_checksum_is_seen() -> None:
-    data = bytearray(build_batch([Record(0, 1, None, b"a")]))
+    data = bytearray(build_batch([Record(offset=0, timestamp=1, key=None, value=b"a")]))
     data[0:8] = (5).to_bytes(8, "big")  # offset and epoch are not covered
     assert [batch.base_offset for batch in read_batches(data)] == [5]
     data[-1] ^= 1
@@ -152,7 +156,7 @@ def test_a_wrong_checksum_is_seen() -> None:
 @pytest.mark.parametrize("changed", [{"magic": 1}, {"magic": 3}, {"length": 48}, {"length": -1}, {"length": 1 << 30}])
 def test_an_invalid_magic_or_length_is_corrupt(changed: dict[str, int]) -> None:
     with pytest.raises(CorruptData):
-        RecordBatch(sealed(build_batch([Record(0, 1, None, b"a")]), **changed))
+        RecordBatch(sealed(build_batch([Record(offset=0, timestamp=1, key=None, value=b"a")]), **changed))
 
 
 @pytest.mark.parametrize(
@@ -161,7 +165,11 @@ def test_an_invalid_magic_or_length_is_corrupt(changed: dict[str, int]) -> None:
 )
 def test_a_count_that_lies_is_corrupt(count: int, why: str) -> None:
     with pytest.raises(CorruptData, match=why):
-        list(RecordBatch(sealed(build_batch([Record(0, 1, None, b"a")]), count=count)).records())
+        list(
+            RecordBatch(
+                sealed(build_batch([Record(offset=0, timestamp=1, key=None, value=b"a")]), count=count)
+            ).records()
+        )
 
 
 def body(*parts: bytes) -> bytes:
@@ -185,14 +193,16 @@ def body(*parts: bytes) -> bytes:
     ],
 )
 def test_a_record_that_breaks_its_format_is_corrupt(record: bytes) -> None:
-    head = build_batch([Record(0, 1, None, b"")])[:HEADER_SIZE]
+    head = build_batch([Record(offset=0, timestamp=1, key=None, value=b"")])[:HEADER_SIZE]
     data = sealed(head + record, length=HEADER_SIZE - 12 + len(record))
     with pytest.raises(CorruptData):
         list(RecordBatch(data).records())
 
 
 def test_a_compressed_batch_is_unpacked_within_a_bound() -> None:
-    batch = RecordBatch(build_batch([Record(0, 1, None, bytes(100_000))], compression="zstd"))
+    batch = RecordBatch(
+        build_batch([Record(offset=0, timestamp=1, key=None, value=bytes(100_000))], compression="zstd")
+    )
     assert len(list(batch.records())) == 1
     with pytest.raises(CorruptData, match="more than"):
         list(batch.records(max_bytes=50_000))

@@ -27,7 +27,7 @@ def header(client: bytes, tags: bytes = b"", length: int | None = None) -> bytes
 @pytest.mark.parametrize("flexible", [False, True])
 @pytest.mark.parametrize("client", ["rdkafka", "", "x" * 63, "x" * 64, "x" * 300, "n\u00e9", None])
 def test_a_request_is_framed_and_its_header_parsed(client: str | None, flexible: bool) -> None:
-    frame = request_frame(3, 9, 77, client, b"body", flexible)
+    frame = request_frame(key=3, version=9, correlation_id=77, client_id=client, body=b"body", flexible=flexible)
     assert SIZE.unpack_from(frame)[0] == len(frame) - 4
     assert HEAD.unpack_from(frame, 4) == (3, 9, 77)
     around = memoryview(bytearray(b"--" + frame + b"behind"))

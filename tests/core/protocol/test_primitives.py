@@ -133,7 +133,7 @@ def test_tags_are_skipped_by_their_size() -> None:
 
 def test_hostile_tag_sections_are_refused() -> None:
     with pytest.raises(CorruptData, match="extends past"):
-        skip_tags(b"\x00\x7f", 0, 1, 2)
+        skip_tags(b"\x00\x7f", position=0, first=1, end=2)
     with pytest.raises(CorruptData, match="too many"):
         skip_tags(uvarint(10_001)[1:], 0, uvarint(10_001)[0], 100)
 

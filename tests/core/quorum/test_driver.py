@@ -295,7 +295,9 @@ def test_broken_files_stop_the_start(name: str) -> None:
 def with_voters(change: Callable[[Node], VoterSet]) -> Node:
     node, _ = leading()
     record: VotersRecord = to_record(change(node))
-    node.log.append(control_batch([(ControlType.KRAFT_VOTERS, record)], 0, 1, 0), 1, internal=True)
+    node.log.append(
+        control_batch([(ControlType.KRAFT_VOTERS, record)], base_offset=0, epoch=1, now_ms=0), 1, internal=True
+    )
     return node.again()
 
 

@@ -12,14 +12,18 @@ from moldau.core.quorum.voters import leader_change_voters
 
 
 def test_values_come_back_with_where_they_stand() -> None:
-    batch = data_batch([b"a", b"bc"], 10, 3, 1234)
-    assert list(read_entries(batch)) == [LogEntry(11, 3, 1234, [b"a", b"bc"], ())]
+    batch = data_batch([b"a", b"bc"], base_offset=10, epoch=3, now_ms=1234)
+    assert list(read_entries(batch)) == [
+        LogEntry(last_offset=11, epoch=3, timestamp_ms=1234, values=[b"a", b"bc"], control=())
+    ]
 
 
 def test_control_records_come_back_as_messages() -> None:
     change = LeaderChangeMessage(leader_id=1, voters=leader_change_voters([1]), granting_voters=[])
     version = KRaftVersionRecord(kraft_version=1)
-    batch = control_batch([(ControlType.LEADER_CHANGE, change), (ControlType.KRAFT_VERSION, version)], 0, 1, 5)
+    batch = control_batch(
+        [(ControlType.LEADER_CHANGE, change), (ControlType.KRAFT_VERSION, version)], base_offset=0, epoch=1, now_ms=5
+    )
     (entry,) = read_entries(batch)
     assert entry.values == ()
     assert list(entry.control) == [(ControlType.LEADER_CHANGE, change), (ControlType.KRAFT_VERSION, version)]
@@ -34,16 +38,16 @@ def test_other_control_records_give_an_empty_entry() -> None:
 
 
 def test_each_batch_becomes_an_entry_with_its_epoch() -> None:
-    stored = data_batch([b"a"], 0, 1, 5) + data_batch([b"b"], 1, 2, 6)
+    stored = data_batch([b"a"], base_offset=0, epoch=1, now_ms=5) + data_batch([b"b"], base_offset=1, epoch=2, now_ms=6)
     assert [entry.epoch for entry in read_entries(stored)] == [1, 2]
 
 
 @pytest.mark.parametrize(
     "stored",
     [
-        data_batch([b"a"], 0, 1, 5)[:-1],
-        data_batch([b"a"], 0, 1, 5)[:-1] + b"\7",
-        build_batch([Record(0, 0, None, None)]),
+        data_batch([b"a"], base_offset=0, epoch=1, now_ms=5)[:-1],
+        data_batch([b"a"], base_offset=0, epoch=1, now_ms=5)[:-1] + b"\7",
+        build_batch([Record(offset=0, timestamp=0, key=None, value=None)]),
         build_batch([Record(0, 0, b"\0", b"x")], control=True),
         build_batch([Record(0, 0, b"\0\0\0\2", b"\0")], control=True),
     ],

@@ -15,7 +15,7 @@ def test_the_state_file_has_the_bytes_of_kafka() -> None:
 
 
 def test_the_election_state_round_trips() -> None:
-    state = ElectionState(7, -1, 3, bytes(range(16)))
+    state = ElectionState(epoch=7, leader_id=-1, voted_id=3, voted_directory_id=bytes(range(16)))
     assert decode(encode(state)) == state
 
 

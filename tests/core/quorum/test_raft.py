@@ -17,7 +17,15 @@ def replica(voters: int = 3, election: ElectionState | None = None, end: LogEnd 
     """Replica `me` of a quorum, started at 0 ms."""
     members = VoterSet(tuple(Voter(KEYS[id], HERE) for id in range(1, voters + 1)))
     ends = end or LogEnd(0, 0)
-    raft = Raft(KEYS[me], members, election or ElectionState(), lambda: ends, lambda _count: 0, TIMING, HERE)
+    raft = Raft(
+        me=KEYS[me],
+        voters=members,
+        election=election or ElectionState(),
+        log_end=lambda: ends,
+        random=lambda _count: 0,
+        timing=TIMING,
+        endpoints=HERE,
+    )
     raft.start(0)
     return raft
 
@@ -58,7 +66,9 @@ def test_an_election_asks_first_whether_it_can_be_won() -> None:
     raft.on_vote_response(ready.sending[0], 1000, granted=True)
     ready = raft.take()
     assert asks(ready) == [(RaftRequestType.VOTE, 2), (RaftRequestType.VOTE, 3)]
-    assert ready.election == ElectionState(1, -1, 1, KEYS[1].directory_id)  # kept before it is sent
+    assert ready.election == ElectionState(
+        epoch=1, leader_id=-1, voted_id=1, voted_directory_id=KEYS[1].directory_id
+    )  # kept before it is sent
     raft.on_vote_response(ready.sending[1], 1000, granted=True)
     ready = raft.take()
     assert (ready.election, ready.opening) == (ElectionState(1, 1), (1, 3))
@@ -69,7 +79,7 @@ def test_an_answer_to_an_older_question_counts_for_nothing() -> None:
     raft = replica()
     raft.tick(1000)
     (old, _) = raft.take().sending
-    raft.observe_leader(5, -1, (), 1000)
+    raft.observe_leader(epoch=5, leader_id=-1, endpoints=(), now_ms=1000)
     raft.on_vote_response(old, 1000, granted=True)
     assert (raft.role, raft.epoch) == (RaftRole.UNATTACHED, 5)
 
@@ -95,7 +105,9 @@ def test_a_replica_votes_for_one_candidate_per_epoch() -> None:
     raft = replica()
     raft.take()
     assert raft.vote(KEYS[2], 4, LogEnd(0, 0), 0, pre_vote=False)
-    assert raft.take().election == ElectionState(4, -1, 2, KEYS[2].directory_id)
+    assert raft.take().election == ElectionState(
+        epoch=4, leader_id=-1, voted_id=2, voted_directory_id=KEYS[2].directory_id
+    )
     assert raft.vote(KEYS[2], 4, LogEnd(0, 0), 0, pre_vote=False)
     assert not raft.vote(KEYS[3], 4, LogEnd(9, 9), 0, pre_vote=False)
     assert not raft.vote(ReplicaKey(2, b"n" * 16), 4, LogEnd(0, 0), 0, pre_vote=False)
@@ -111,7 +123,7 @@ def test_nobody_votes_for_a_shorter_log(end: LogEnd, granted: bool) -> None:
 
 def test_a_follower_that_hears_from_its_leader_denies_pre_votes() -> None:
     raft = replica()
-    raft.observe_leader(2, 3, HERE, 0)
+    raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
     assert raft.vote(KEYS[2], 2, LogEnd(0, 0), 0, pre_vote=True)  # it was only told of a leader
     raft.fetched(0)
     assert not raft.vote(KEYS[2], 2, LogEnd(0, 0), 0, pre_vote=True)
@@ -122,7 +134,7 @@ def test_a_follower_that_hears_from_its_leader_denies_pre_votes() -> None:
 
 def test_a_leader_that_is_silent_is_replaced() -> None:
     raft = replica()
-    raft.observe_leader(2, 3, HERE, 0)
+    raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
     raft.fetched(100)
     assert raft.deadline_ms == 100 + TIMING.fetch_timeout_ms
     raft.tick(raft.deadline_ms)
@@ -137,7 +149,7 @@ def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None
     second = replica(me=2)
     third = replica(me=3)
     for raft in (second, third):
-        raft.observe_leader(2, 1, HERE, 0)
+        raft.observe_leader(epoch=2, leader_id=1, endpoints=HERE, now_ms=0)
         raft.fetched(0)
         raft.on_leader_exited(50)
         raft.take()
@@ -149,7 +161,7 @@ def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None
 
 def test_a_leader_that_was_never_reached_is_not_taken_for_gone() -> None:
     raft = replica()
-    raft.observe_leader(2, 3, HERE, 0)
+    raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
     raft.on_leader_exited(50)
     raft.tick(1000)
     assert raft.role is RaftRole.FOLLOWER
@@ -157,7 +169,7 @@ def test_a_leader_that_was_never_reached_is_not_taken_for_gone() -> None:
 
 def test_a_candidate_does_not_go_on_after_a_restart() -> None:
     """It was voted for with a log that may be shorter now."""
-    raft = replica(election=ElectionState(4, -1, 1, KEYS[1].directory_id))
+    raft = replica(election=ElectionState(epoch=4, leader_id=-1, voted_id=1, voted_directory_id=KEYS[1].directory_id))
     assert (raft.role, raft.take().sending) == (RaftRole.UNATTACHED, [])
     assert not raft.vote(KEYS[2], 4, LogEnd(9, 9), 0, pre_vote=False)
 
@@ -174,7 +186,7 @@ def test_a_restarted_leader_does_not_lead_the_same_epoch_again() -> None:
 
 
 def test_a_vote_survives_a_restart() -> None:
-    raft = replica(election=ElectionState(4, -1, 2, KEYS[2].directory_id))
+    raft = replica(election=ElectionState(epoch=4, leader_id=-1, voted_id=2, voted_directory_id=KEYS[2].directory_id))
     assert not raft.vote(KEYS[3], 4, LogEnd(0, 0), 0, pre_vote=False)
     assert raft.vote(KEYS[2], 4, LogEnd(0, 0), 0, pre_vote=False)
 
@@ -194,7 +206,7 @@ def test_a_leader_without_a_majority_resigns() -> None:
 
 def test_successors_stand_in_their_order() -> None:
     raft = replica()
-    raft.observe_leader(2, 3, HERE, 0)
+    raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
     raft.on_end_epoch(3, [KEYS[2], KEYS[1]], 10)
     assert raft.deadline_ms == 10 + TIMING.election_backoff_max_ms // 2
     raft.on_end_epoch(3, [KEYS[1]], 10)
@@ -218,14 +230,14 @@ def test_a_lost_election_is_tried_again_after_a_while_that_grows() -> None:
 
 def test_a_second_leader_in_one_epoch_is_ignored() -> None:
     raft = replica()
-    assert raft.observe_leader(2, 3, HERE, 0)
-    assert not raft.observe_leader(2, 2, HERE, 0)
+    assert raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
+    assert not raft.observe_leader(epoch=2, leader_id=2, endpoints=HERE, now_ms=0)
     assert raft.leader_id == 3
 
 
 def test_observers_follow_and_never_stand() -> None:
     raft = replica(3, me=5)
-    raft.observe_leader(2, 3, HERE, 0)
+    raft.observe_leader(epoch=2, leader_id=3, endpoints=HERE, now_ms=0)
     raft.on_leader_exited(0)
     raft.tick(1 << 40)
     assert (raft.role, raft.epoch) == (RaftRole.FOLLOWER, 2)
@@ -234,7 +246,7 @@ def test_observers_follow_and_never_stand() -> None:
 def test_an_observer_that_becomes_a_voter_late_gets_an_election_timeout() -> None:
     """Its leader was gone before it had the record that says so."""
     raft = replica(me=4)
-    raft.observe_leader(1, 1, (), 0)
+    raft.observe_leader(epoch=1, leader_id=1, endpoints=(), now_ms=0)
     raft.tick(TIMING.fetch_timeout_ms)
     raft.set_voters(raft.voters.with_voter(Voter(KEYS[4], HERE)), 3000, stands=True)
     assert raft.deadline_ms == 3000 + TIMING.election_timeout_ms

@@ -77,5 +77,10 @@ def test_a_replica_halts_before_it_loses_records_whose_loss_was_not_accepted(
 
 def test_stored_samples_stay_readable() -> None:
     header, _ = codec.decoder(SnapshotHeaderRecord, 0)(HEADER_SAMPLE, 0, len(HEADER_SAMPLE))
-    assert recovery_of(LogEntry(0, 0, 0, (), [(ControlType.SNAPSHOT_HEADER, header)])) == RECOVERY
+    assert (
+        recovery_of(
+            LogEntry(last_offset=0, epoch=0, timestamp_ms=0, values=(), control=[(ControlType.SNAPSHOT_HEADER, header)])
+        )
+        == RECOVERY
+    )
     assert encode_rejoin(5, 101) == b"5 101\n"

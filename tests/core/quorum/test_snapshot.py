@@ -55,9 +55,14 @@ def test_snapshot_batches_have_a_bounded_record_count(monkeypatch: pytest.Monkey
 def test_a_snapshot_without_header_or_footer_is_corrupt() -> None:
     whole = content()
     with pytest.raises(CorruptData, match="header"):
-        list(decode(data_batch([b"a"], 0, 1, 0), "x"))
+        list(decode(data_batch([b"a"], base_offset=0, epoch=1, now_ms=0), "x"))
     with pytest.raises(CorruptData, match="footer"):
-        list(decode(whole[: -len(whole) + whole.rindex(data_batch([b"0", b"1", b"2"], 3, 3, 88))], "x"))
+        list(
+            decode(
+                whole[: -len(whole) + whole.rindex(data_batch([b"0", b"1", b"2"], base_offset=3, epoch=3, now_ms=88))],
+                "x",
+            )
+        )
     with pytest.raises(CorruptData, match="footer"):
         list(decode(b"", "x"))
 

@@ -44,7 +44,9 @@ class Leader:
 
     def __init__(self, isr: tuple[int, ...] = (1, 2, 3)) -> None:
         self.heartbeat_ms = self.metadata_ms = LONG_AGO_MS
-        self.in_sync = IsrState(1, PartitionImage(1, EPOCH, 0, (1, 2, 3), isr), 0, 0, lambda *_: True)
+        self.in_sync = IsrState(
+            me=1, state=PartitionImage(1, EPOCH, 0, (1, 2, 3), isr), epoch_start=0, now_ms=0, eligible=lambda *_: True
+        )
         self.partition = Mock(in_sync=self.in_sync, topic_id=TOPIC_ID, index=0)
         self.sessions = FetchSessionCache(10, 1 << 20, Random(0).randbytes)
         self.lease = LeaderLease(LEASE_MS, lambda: self.heartbeat_ms, lambda: self.metadata_ms)

@@ -339,18 +339,22 @@ def led_with_followers(state: PartitionImage, committed: int, *, min_isr: int = 
 
 
 def test_a_coordinator_begins_with_all_that_the_last_leader_may_have_acknowledged() -> None:
-    partition, _ = led_with_followers(PartitionImage(1, 4, 9, (1, 2), (1,)), 2, min_isr=2)
+    partition, _ = led_with_followers(
+        PartitionImage(leader=1, leader_epoch=4, partition_epoch=9, replicas=(1, 2), isr=(1,)), 2, min_isr=2
+    )
     assert (partition.high_watermark, partition.stalled) == (2, True)
     assert len(list(partition.batches())) == 3
 
 
 def test_a_fetch_with_an_old_broker_epoch_is_ignored() -> None:
-    partition, overseer = led_with_followers(PartitionImage(1, 4, 9, (1, 2), (1, 2)), 0)
-    partition.fetched_by(2, 22, 3, 0)
+    partition, overseer = led_with_followers(
+        PartitionImage(leader=1, leader_epoch=4, partition_epoch=9, replicas=(1, 2), isr=(1, 2)), 0
+    )
+    partition.fetched_by(follower=2, broker_epoch=22, offset=3, start_offset=0)
     assert partition.high_watermark == 3
-    partition.fetched_by(2, 21, 1, 0)
+    partition.fetched_by(follower=2, broker_epoch=21, offset=1, start_offset=0)
     assert overseer.proposed == []
-    partition.fetched_by(2, 23, 1, 0)
+    partition.fetched_by(follower=2, broker_epoch=23, offset=1, start_offset=0)
     assert [change.isr for change in overseer.proposed] == [(1,)]
 
 

@@ -69,7 +69,7 @@ class Cluster:
         self.until(lambda: self.broker(self.state.leader).replicas.get(TOPIC, 0))
         partition = self.broker(self.state.leader).replicas.get(TOPIC, 0)
         for _ in range(count):
-            partition.append(build_batch([Record(0, 1_700_000_000_000, None, b"x" * 100)]))
+            partition.append(build_batch([Record(offset=0, timestamp=1_700_000_000_000, key=None, value=b"x" * 100)]))
         self.until(lambda: partition.high_watermark == partition.end_offset)
         self.bases = [segment.base_offset for segment in partition.log.segments]
         self.written = list(partition.log.batches(0, partition.end_offset))

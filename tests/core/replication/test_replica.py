@@ -39,7 +39,7 @@ def test_readers_of_committed_records_stop_at_the_first_open_transaction() -> No
     replica = LocalReplica(log, 0, internal=False)
     replica.high_watermark = 1
     assert replica.last_stable_offset == 1
-    log.producers.replay_txn_begin(7, 0, 0, 0)
+    log.producers.replay_txn_begin(producer_id=7, epoch=0, base_offset=0, timestamp=0)
     assert replica.last_stable_offset == 0
 
 

@@ -363,8 +363,40 @@ def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node
     [
         ("compact", {}, False),
         ("delete", {}, True),
-        ("delete", {"last_move": LastMove(0, "", 0, (9,), (9, NODE), 0, 0, False, MoveState.RUNNING)}, True),
-        ("delete", {"last_move": LastMove(0, "", 1 << 50, (9,), (9, NODE), 0, 0, False, MoveState.RUNNING)}, False),
+        (
+            "delete",
+            {
+                "last_move": LastMove(
+                    goal=0,
+                    reason="",
+                    started_ms=0,
+                    before=(9,),
+                    after=(9, NODE),
+                    size=0,
+                    traffic=0,
+                    is_pinned=False,
+                    state=MoveState.RUNNING,
+                )
+            },
+            True,
+        ),
+        (
+            "delete",
+            {
+                "last_move": LastMove(
+                    goal=0,
+                    reason="",
+                    started_ms=1 << 50,
+                    before=(9,),
+                    after=(9, NODE),
+                    size=0,
+                    traffic=0,
+                    is_pinned=False,
+                    state=MoveState.RUNNING,
+                )
+            },
+            False,
+        ),
         ("compact", {"isr": (9, NODE)}, True),
         ("compact", {"leader": -1}, True),
     ],

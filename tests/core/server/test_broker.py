@@ -87,10 +87,10 @@ def test_a_controller_without_a_broker_goes_by_new_rights(tmp_path: Path) -> Non
         AclResourceType.CLUSTER,
         CLUSTER_NAME,
         PatternType.LITERAL,
-        "User:alice",
-        "*",
-        AclOperation.ALTER,
-        AclPermissionType.ALLOW,
+        principal="User:alice",
+        host="*",
+        operation=AclOperation.ALTER,
+        permission=AclPermissionType.ALLOW,
     )
     with InProcessBroker(tmp_path, settings) as running:
         services = running.broker.member.services
@@ -113,10 +113,10 @@ def test_a_controller_goes_by_stored_rights_until_it_finds_the_others(tmp_path: 
         AclResourceType.CLUSTER,
         CLUSTER_NAME,
         PatternType.LITERAL,
-        "User:alice",
-        "*",
-        AclOperation.ALTER,
-        AclPermissionType.ALLOW,
+        principal="User:alice",
+        host="*",
+        operation=AclOperation.ALTER,
+        permission=AclPermissionType.ALLOW,
     )
     for start in range(2):
         with InProcessBroker(tmp_path, settings) as running:

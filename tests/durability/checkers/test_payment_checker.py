@@ -47,7 +47,7 @@ def test_a_planted_bug_is_seen(bug: str, records: list[tuple[int, int]]) -> None
 
 
 def test_only_a_fault_of_the_same_node_explains_that_it_was_fenced() -> None:
-    fault = Fault(2, "leader frozen", 100.0, 112.0)
+    fault = Fault(node=2, what="leader frozen", begun=100.0, over=112.0)
     assert fault.explains(Fencing(2, 109.0))
     assert fault.explains(Fencing(2, 113.0))  # its first heartbeat had not come yet
     assert not fault.explains(Fencing(1, 109.0))

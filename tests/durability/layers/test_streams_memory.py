@@ -142,7 +142,16 @@ def test_memory_stays_within_the_budget(kind: str, share: float, tmp_path: Path,
     log = tmp_path / "program.log"
     figures = {}
     # Compile the kernels into their cache: the first run after an installation needs more memory.
-    columns(FetchedPartition("amounts", 0, 0, 1, [RecordBatch(build_batch([Record(0, 0, b"", b"")]))], 1))
+    columns(
+        FetchedPartition(
+            topic="amounts",
+            partition=0,
+            position=0,
+            next_position=1,
+            batches=[RecordBatch(build_batch([Record(offset=0, timestamp=0, key=b"", value=b"")]))],
+            end=1,
+        )
+    )
     with chosen(tmp_path / "broker", {}) as broker:
         make_topic(broker.bootstrap, "amounts", PARTITIONS)
         last = produce(broker.bootstrap, keys)

@@ -69,7 +69,16 @@ def result_keys(bootstrap: str) -> list[bytes | None]:
 def test_a_large_window_closes_within_the_budget(engine: str, tmp_path: Path, result: Result) -> None:
     keys = amount("window_keys", test=300_000, prove=1_500_000)
     # Compile the kernels into their cache: the first run after an installation needs more memory.
-    columns(FetchedPartition("views", 0, 0, 1, [RecordBatch(build_batch([Record(0, 0, b"", b"")]))], 1))
+    columns(
+        FetchedPartition(
+            topic="views",
+            partition=0,
+            position=0,
+            next_position=1,
+            batches=[RecordBatch(build_batch([Record(offset=0, timestamp=0, key=b"", value=b"")]))],
+            end=1,
+        )
+    )
     with chosen(tmp_path / "broker", {}) as broker:
         for topic in ("views", "counts"):
             make_topic(broker.bootstrap, topic, 1)

@@ -431,7 +431,9 @@ def test_a_projection_says_that_its_events_cannot_be_read(broker, model, folder)
     async def first_report():
         reports = asyncio.Queue()
         async with Store("events", [Noted], bootstrap_servers=broker.bootstrap) as store:
-            reading = asyncio.create_task(PartitionReader(store.parts, store.parts.log, 0, 0, None).wait())
+            reading = asyncio.create_task(
+                PartitionReader(store.parts, store.parts.log, partition=0, offset=0, anchor=None).wait()
+            )
             with watching_cluster(store.parts, "view", reports.put_nowait):
                 while (report := await reports.get()) is None:
                     pass

@@ -96,7 +96,9 @@ def test_verify_names_a_changed_or_missing_object(folder, bucket, offline, victi
 
 def test_verify_checks_the_stream_index(folder, bucket, offline):
     (path,) = folder.glob("topics/logs/*/0/manifest.json")
-    index = IndexCopy("id", 0, (RemoteRun("run", 0, 300, 0, 5, (crc32c(b"piece"),)),))
+    index = IndexCopy(
+        "id", 0, (RemoteRun(name="run", base_offset=0, end_offset=300, floor=0, size=5, checksums=(crc32c(b"piece"),)),)
+    )
     path.write_bytes(encode(replace(decode(path.read_bytes(), Manifest, ""), stream_indexes=(index,))))
     (piece := path.parent / "run" / run_piece(0)).parent.mkdir()
     piece.write_bytes(b"piece")

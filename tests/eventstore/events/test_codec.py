@@ -27,7 +27,9 @@ class Elsewhere(msgspec.Struct, tag="elsewhere", tag_field="kind"):
 
 
 def stored(type: str, data: bytes, metadata: bytes = b"") -> StoredEvent:
-    return StoredEvent("acc", 3, 1, 7, 0, type, "", data, metadata)
+    return StoredEvent(
+        stream="acc", version=3, partition=1, offset=7, time_ms=0, type=type, id="", data=data, metadata=metadata
+    )
 
 
 def test_events_are_stored_by_their_tag() -> None:

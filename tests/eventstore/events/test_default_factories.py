@@ -40,7 +40,16 @@ def model(factory: Any) -> Any:
 
 
 def read(kind: Any, **fields: Any) -> Any:
-    record = StoredEvent("acc", 1, 0, 0, 0, "e", "", msgspec.json.encode({"type": "e", **fields}))
+    record = StoredEvent(
+        stream="acc",
+        version=1,
+        partition=0,
+        offset=0,
+        time_ms=0,
+        type="e",
+        id="",
+        data=msgspec.json.encode({"type": "e", **fields}),
+    )
     return EventCodec({"e": kind}, {}).decode_many([record])[0]
 
 

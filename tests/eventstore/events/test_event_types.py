@@ -106,7 +106,9 @@ ORDERED = Ordered.model_validate(
 
 
 def stored(type: str, data: bytes, metadata: bytes = b"") -> StoredEvent:
-    return StoredEvent("acc", 3, 1, 7, 0, type, "", data, metadata)
+    return StoredEvent(
+        stream="acc", version=3, partition=1, offset=7, time_ms=0, type=type, id="", data=data, metadata=metadata
+    )
 
 
 def test_all_kinds_of_classes_read_back_equal_from_one_store() -> None:

@@ -42,7 +42,11 @@ def imports_its_clock():
 def test_todays_date_is_not_given_to_an_old_event(factory):
     _, codec = event_with(Audit | date, msgspec.field(default_factory=factory))
     with pytest.raises(UnknownEvent, match="default factory"):
-        codec.decode(StoredEvent("a", 1, 0, 0, 0, "event", "", b'{"type":"event"}'))
+        codec.decode(
+            StoredEvent(
+                stream="a", version=1, partition=0, offset=0, time_ms=0, type="event", id="", data=b'{"type":"event"}'
+            )
+        )
 
 
 @pytest.mark.parametrize("declared", [Dated, Audit])
@@ -77,5 +81,14 @@ def test_a_codec_does_not_hide_a_personal_field():
 def test_an_upcasters_json_values_get_their_declared_types():
     kind, _ = event_with(list[Audit])
     codec = EventCodec([kind], {"old": lambda fields: kind(fields["audits"])})
-    stored = StoredEvent("a", 1, 0, 0, 0, "old", "", b'{"audits":[{"day":"0001-01-01"}]}')
+    stored = StoredEvent(
+        stream="a",
+        version=1,
+        partition=0,
+        offset=0,
+        time_ms=0,
+        type="old",
+        id="",
+        data=b'{"audits":[{"day":"0001-01-01"}]}',
+    )
     assert codec.decode(stored) == kind([Audit(date.min)])

@@ -36,7 +36,16 @@ class Nested(msgspec.Struct, tag="paid", rename="camel"):
 
 
 def stored(name="paid", **fields):
-    return StoredEvent("a", 1, 0, 0, 0, name, "", json.dumps({"type": name, **fields}).encode())
+    return StoredEvent(
+        stream="a",
+        version=1,
+        partition=0,
+        offset=0,
+        time_ms=0,
+        type=name,
+        id="",
+        data=json.dumps({"type": name, **fields}).encode(),
+    )
 
 
 @pytest.mark.parametrize("kind", [Tagged, Plain, Model])

@@ -40,7 +40,9 @@ class Named(msgspec.Struct, tag="named"):
 
 
 TYPES: dict[str, type] = {"deposited": Deposited, "paid": Paid, "booked": Booked, "dated": Dated}
-OLD = StoredEvent("acc", 3, 1, 7, 0, "old", "", b'{"type":"old","amount":3}')
+OLD = StoredEvent(
+    stream="acc", version=3, partition=1, offset=7, time_ms=0, type="old", id="", data=b'{"type":"old","amount":3}'
+)
 
 
 def upcast(function: Any) -> list[Any]:

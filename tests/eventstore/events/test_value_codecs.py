@@ -80,7 +80,16 @@ def test_a_value_that_does_not_come_back_is_rejected(holding: Any, declared: Any
 
 
 def test_a_failing_codec_is_named_without_the_value(holding: Any) -> None:
-    record = StoredEvent("acc", 1, 0, 0, 0, "e", "", b'{"type":"e","value":"planted"}')
+    record = StoredEvent(
+        stream="acc",
+        version=1,
+        partition=0,
+        offset=0,
+        time_ms=0,
+        type="e",
+        id="",
+        data=b'{"type":"e","value":"planted"}',
+    )
     with pytest.raises(UnknownEvent, match=r"codec of Money failed to decode a value \(InvalidOperation") as raised:
         EventCodec({"e": holding(Money)}, {}).decode_many([record])
     assert "planted" not in "".join(traceback.format_exception(raised.value))

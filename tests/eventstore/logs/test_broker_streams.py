@@ -110,12 +110,12 @@ def test_queries_match_a_model_before_and_after_a_restart(tmp_path: Path) -> Non
         async def caller() -> None:
             queries = [
                 StreamQuery(
-                    random.choice(list(offsets)),
-                    random.choice([0, random.randrange(170)]),
-                    random.choice([None, random.randrange(170)]),
-                    random.choice([0, 1, 5, 2000]),
-                    random.random() < 0.5,
-                    random.choice(["", f"id-{random.randrange(150)}"]),
+                    stream=random.choice(list(offsets)),
+                    after=random.choice([0, random.randrange(170)]),
+                    upto=random.choice([None, random.randrange(170)]),
+                    limit=random.choice([0, 1, 5, 2000]),
+                    backwards=random.random() < 0.5,
+                    id=random.choice(["", f"id-{random.randrange(150)}"]),
                 )
                 for _ in range(random.randint(1, 3))
             ]

@@ -13,7 +13,7 @@ from moldau.eventstore.logs.log import EventPage, StoredEvent, StreamQuery
 
 
 def event(offset: int, stream: str, version: int, id: str = "") -> StoredEvent:
-    return StoredEvent(stream, version, 0, offset, 5, "t", id, b"%d" % offset)
+    return StoredEvent(stream, version, partition=0, offset=offset, time_ms=5, type="t", id=id, data=b"%d" % offset)
 
 
 EVENTS = [event(0, "a", 1, "x"), event(1, "a", 2, "x"), event(2, "b", 1), event(3, "a", 3, "y")]
@@ -125,13 +125,15 @@ def test_an_unchanged_start_offset_is_not_written_again(tmp_path: Path) -> None:
 
 def test_a_trimmed_stream_keeps_its_version_until_another_process_starts_it_anew() -> None:
     def event(version: int, offset: int) -> StoredEvent:
-        return StoredEvent("a", version, 0, offset, 0, "noted", "", b"{}")
+        return StoredEvent(
+            stream="a", version=version, partition=0, offset=offset, time_ms=0, type="noted", id="", data=b"{}"
+        )
 
     index = StreamIndex("", "log")
     index.add(0, EventPage([event(1, 0), event(2, 1)], 2, 2))
-    index.add(0, EventPage([], 2, 2, 2))
+    index.add(0, EventPage(events=[], next_offset=2, end_offset=2, start_offset=2))
     assert index.version("a") == 2
-    index.add(0, EventPage([event(1, 2)], 3, 3, 2))
+    index.add(0, EventPage([event(1, 2)], next_offset=3, end_offset=3, start_offset=2))
     index.require_intact("a")
     assert index.version("a") == 1
     index.close()

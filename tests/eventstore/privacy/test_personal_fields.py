@@ -100,7 +100,14 @@ def test_marked_values_are_encrypted_wherever_they_are_and_forgotten_by_subject(
         people = [Person(1, "PLANTED one" if first else "?", name), Person(2, "PLANTED two")]
         address = Address("PLANTED street" if customer else "", "CZ")
         return [
-            Met(people, [Cat("Tom"), Human(name)], {"host": name}, Pair("a", name), ("b", name), name),
+            Met(
+                people,
+                others=[Cat("Tom"), Human(name)],
+                by_role={"host": name},
+                pair=Pair("a", name),
+                fixed=("b", name),
+                maybe=name,
+            ),
             Moved("home", UUID(int=1), address, Decimal("1.50") if stream else None, ["PLANTED"] * stream),
             joined("PLANTED" if stream else "gone", name, name),
         ]
@@ -123,7 +130,14 @@ def test_marked_values_are_encrypted_wherever_they_are_and_forgotten_by_subject(
 
 def test_an_int_subject_is_forgotten_by_its_number() -> None:
     def met(name: str) -> Met:
-        return Met([Person(1, name), Person(2, "Bob")], [], {}, Pair("a", "b"), ("c", "d"), "e")
+        return Met(
+            people=[Person(1, name), Person(2, "Bob")],
+            others=[],
+            by_role={},
+            pair=Pair("a", "b"),
+            fixed=("c", "d"),
+            maybe="e",
+        )
 
     async def case(store: Store) -> None:
         await store.append("s", [met("Ann")])
@@ -303,7 +317,7 @@ def test_the_stored_formats_stay_readable() -> None:
         b'{"moldau.personal":[{"subject":"s","key":"k1","masks":[[["name"],"?"]],'
         b'"values":"1hzh4n0uH8Fwbsec4s5QTZh0W+KbnpJ8j4WF5FJPsGPvblzldIIbgMwIQ84="}],"type":"Human","name":"(encrypted)"}'
     )
-    stored = StoredEvent("s", 1, 0, 0, 0, "Human", "", data)
+    stored = StoredEvent(stream="s", version=1, partition=0, offset=0, time_ms=0, type="Human", id="", data=data)
     entries = envelope.entries_of(data)
     assert envelope.decrypt_event(stored, entries, keys) == b'{"type":"Human","name":"Ann"}'
     assert envelope.decrypt_event(stored, entries, {"s": None}) == b'{"type":"Human","name":"?"}'

@@ -80,7 +80,10 @@ def test_only_the_latest_offsets_that_were_read_are_compared() -> None:
     source = Source("t", "0")
     end = 10**12
     for offsets in [0, 1], [end - 5, end - 3], [end - 1, end]:
-        records = [StoredEvent("a", 1, 0, offset, 0, "paid", "kept", b"") for offset in offsets]
+        records = [
+            StoredEvent(stream="a", version=1, partition=0, offset=offset, time_ms=0, type="paid", id="kept", data=b"")
+            for offset in offsets
+        ]
         source.note_writes(records, Position((end,)))
     ends = [1, *range(end - 5, end + 2)]
     assert [end - at for at in ends if source.has_other_write(Position((at,)).of_write("lost"))] == [4, 2, 0]

@@ -54,7 +54,7 @@ def test_cached_events_give_the_same_states(name: str) -> None:
 
 
 def test_joined_events_count_against_the_limit() -> None:
-    events = [StoredEvent("a", 1, 0, 0, 0, "t", "", b"{}")]
+    events = [StoredEvent(stream="a", version=1, partition=0, offset=0, time_ms=0, type="t", id="", data=b"{}")]
     cache = EventCache(2 * size_of(events) + 4)
     for stream, joined in (("a", b"[{}]"), ("a", b"[{}]"), ("b", b"")):
         cache.put(stream, events, 0, joined)

@@ -81,8 +81,17 @@ def test_none_is_a_state_where_it_is_initial_or_declared(decider: Any) -> None:
 
 
 def page(version: int, amount: int, history: int) -> StreamPage:
-    event = StoredEvent("s", version, 0, version, 0, "deposited", "", b'{"type":"deposited","amount":%d}' % amount)
-    return StreamPage([event], 2, 0, 3, history=history)
+    event = StoredEvent(
+        stream="s",
+        version=version,
+        partition=0,
+        offset=version,
+        time_ms=0,
+        type="deposited",
+        id="",
+        data=b'{"type":"deposited","amount":%d}' % amount,
+    )
+    return StreamPage([event], version=2, start_offset=0, end_offset=3, history=history)
 
 
 def fold(*pages: StreamPage) -> Any:
@@ -99,4 +108,4 @@ def test_a_fold_starts_again_when_the_history_changes() -> None:
 @pytest.mark.parametrize("before", [[], [page(1, 1, 0)]])
 def test_a_deleted_stream_has_no_state(before: list[StreamPage]) -> None:
     with pytest.raises(StreamDeleted):
-        fold(*before, StreamPage([], DELETED_VERSION, 0, 3))
+        fold(*before, StreamPage(events=[], version=DELETED_VERSION, start_offset=0, end_offset=3))

@@ -160,7 +160,14 @@ def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) 
 
     async def host(log: FailingLog, steps_log: FailingLog) -> None:
         async with Store("shop", EVENTS, log=log) as store:
-            steps = ProcessSteps("p", transfers(), store.parts, steps_log, CommandSender(store, {}), at(0))
+            steps = ProcessSteps(
+                name="p",
+                rules=transfers(),
+                parts=store.parts,
+                log=steps_log,
+                sender=CommandSender(store, {}),
+                clock=at(0),
+            )
             while True:
                 await pause(12)
                 try:

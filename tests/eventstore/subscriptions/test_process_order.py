@@ -93,7 +93,7 @@ def test_a_stream_that_an_earlier_release_holds_is_released_for_other_processes(
     async def case(store: Store) -> None:
         log = store.parts.log
         await note(store, "x", "a1 b1 a2")
-        entry = Parked("x", 1, 0, 0, "noted", holds_stream=True)
+        entry = Parked("x", version=1, partition=0, offset=0, type="noted", holds_stream=True)
         ledger = ledger_of(log.sibling("parked"), "trails", log.identity, 0)
         await ledger.update(lambda: {OWNER_KEY: Owner("earlier", 3), entry.key: entry})
         await trails().run(store, once=True)

@@ -131,7 +131,7 @@ def test_a_secured_apache_kafka_moves_into_a_tenant(tmp_path: Path, capsys) -> N
         for acl in ACLS:
             at_old(f"acl create allow {acl}")
         admin = Admin(old)
-        admin.create_unless_exists("orders", 3, 1, {})
+        admin.create_unless_exists("orders", partitions=3, replication_factor=1, configs={})
         admin.create_unless_exists("prices", 1, 1, {"cleanup.policy": "compact", "segment.ms": "500"})
         admin.new_topics(["orders", "prices"])
 

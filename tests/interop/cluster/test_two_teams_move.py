@@ -45,7 +45,7 @@ def test_neither_team_gets_anything_of_the_other(tmp_path, capsys):
         new = Connection.build(cluster.bootstrap, "", timeout_s=TIMEOUT_S)
         Admin(old).create_unless_exists("_schemas", 1, 1, {"cleanup.policy": "compact"})
         for schema_id, team in enumerate(TEAMS, 1):
-            Admin(old).create_unless_exists(f"{team}-orders", 3, 1, {})
+            Admin(old).create_unless_exists(f"{team}-orders", partitions=3, replication_factor=1, configs={})
             write_order(old, team, f"{team}-orders-value", schema_id)
             write_order(old, team, f"com.{team}.Order", schema_id + 10)
             with closing(old.consumer({"group.id": f"{team}-billing"})) as consumer:

@@ -490,7 +490,7 @@ def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path
         wait_while_running(processes, lambda: re.search("TLS with .* failed: .*trying again", log.read_text()))
         issue(tmp_path, by="new", trusted=["old", "new"])
         running.on_loop(running.broker.listeners.tls.reload)
-        Admin(connection).create_unless_exists("lines", 2, 1, {})
+        Admin(connection).create_unless_exists("lines", partitions=2, replication_factor=1, configs={})
         wait_while_running(processes, lambda: members() == 2)
 
 

@@ -57,7 +57,12 @@ def changing_views(connection: Connection) -> Iterator[str]:
     for view in views:
         cluster.create_topic(view, PARTITIONS, 1, {})
     columns = {"balance": "BIGINT"}
-    declared = [ViewDeclaration("", view, view, "", ViewKind.UPDATING, columns, has_row_keys=True) for view in views]
+    declared = [
+        ViewDeclaration(
+            program="", name=view, topic=view, topic_id="", kind=ViewKind.UPDATING, columns=columns, has_row_keys=True
+        )
+        for view in views
+    ]
     publish_views(connection, cluster, f"app-{uuid.uuid4().hex}", declared, views)
     wait_until(lambda: len(read_declarations(connection, views)) == 2)
     stopped = threading.Event()

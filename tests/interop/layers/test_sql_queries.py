@@ -48,7 +48,10 @@ def test_a_declaration_follows_its_program_and_its_topic(request: pytest.Fixture
         return [(view.program, view.columns["n"]) for view in read_declarations(connection, [topic]).values()]
 
     def check(types: list[str], outputs: list[str], expected: list[tuple[str, str]]) -> None:
-        views = [ViewDeclaration("", "v", topic, "", ViewKind.UPDATING, {"n": kind}) for kind in types]
+        views = [
+            ViewDeclaration(program="", name="v", topic=topic, topic_id="", kind=ViewKind.UPDATING, columns={"n": kind})
+            for kind in types
+        ]
         publish_views(connection, cluster, app, views, outputs)
         wait_until(lambda: stored() == expected)
 
@@ -68,7 +71,7 @@ def test_a_program_is_reported_while_an_old_record_waits(request: pytest.Fixture
     now_s = 1_700_000_000
     topic = Topics(bootstrap).new([Sent(1, timestamp=now_s * 1000)])
     watch = FeedWatch(Connection.build(bootstrap, "", "", {}), clock=lambda: now_s)
-    view = ViewDeclaration(topic, "v", "v", "", ViewKind.UPDATING, {})
+    view = ViewDeclaration(program=topic, name="v", topic="v", topic_id="", kind=ViewKind.UPDATING, columns={})
     with closing(Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "enable.auto.commit": False})) as member:
         member.subscribe([topic])
         wait_until(lambda: member.poll(0.01) or member.assignment())

@@ -101,7 +101,7 @@ def test_a_topics_setting_is_in_force_at_once(wire: Wire, topic: Topic) -> None:
         False,
         [("max.message.bytes", "500", 1), ("message.max.bytes", "1048588", 5)],
     )
-    assert set_one(wire, TOPIC, topic.name, "max.message.bytes", None, DELETE) == (0, None)
+    assert set_one(wire, kind=TOPIC, name=topic.name, key="max.message.bytes", value=None, op=DELETE) == (0, None)
     wait_until(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
 
 
@@ -122,7 +122,7 @@ def test_a_brokers_setting_reaches_topics_that_are_open(wire: Wire, topic: Topic
         assert described(wire, TOPIC, topic.name, "max.message.bytes").config_source == 2
     finally:
         for name in ("", "1"):
-            set_one(wire, BROKER, name, "message.max.bytes", None, DELETE)
+            set_one(wire, kind=BROKER, name=name, key="message.max.bytes", value=None, op=DELETE)
     wait_until(lambda: described(wire, BROKER, "1", "message.max.bytes").config_source == 5)
 
 
@@ -133,7 +133,7 @@ def test_list_configs_support_append_and_subtract(wire: Wire, topic: Topic) -> N
         (SUBTRACT, "delete", "compact"),
         (SET, "delete", "delete"),
     ):
-        assert set_one(wire, TOPIC, topic.name, "cleanup.policy", value, op) == (0, None)
+        assert set_one(wire, kind=TOPIC, name=topic.name, key="cleanup.policy", value=value, op=op) == (0, None)
         assert eventually_value(wire, topic, "cleanup.policy", result)
 
 
@@ -345,7 +345,7 @@ def test_settings_outlive_a_restart(tmp_path: Path) -> None:
         with Wire(broker.host, broker.port) as wire:
             name = simple_requests.new_topic(wire, retention_ms="5").name
             assert set_one(wire, TOPIC, name, "segment.ms", "6") == (0, None)
-            assert set_one(wire, TOPIC, name, "retention.ms", None, DELETE) == (0, None)
+            assert set_one(wire, kind=TOPIC, name=name, key="retention.ms", value=None, op=DELETE) == (0, None)
             assert set_one(wire, BROKER, "", "message.max.bytes", "800000") == (0, None)
         broker.stop()
         broker.start()

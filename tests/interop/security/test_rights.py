@@ -177,7 +177,9 @@ def test_a_shared_view_has_its_columns_in_the_other_tenant(admin: Connection) ->
         set_password(admin, f"{team}/ann", "its-password", [ScramMechanism.SCRAM_SHA_256])
     owner, reader = (login(admin.bootstrap, f"{team}/ann", "its-password") for team in ("north", "south"))
     Admin(owner).create_topic("days", 1, 1, {})
-    view = ViewDeclaration("", "days", "days", "", ViewKind.APPEND_ONLY, {"day": "DATE"})
+    view = ViewDeclaration(
+        program="", name="days", topic="days", topic_id="", kind=ViewKind.APPEND_ONLY, columns={"day": "DATE"}
+    )
     publish_views(owner, Admin(owner), "calendar", [view], ["days"])
     share_topic(admin, "north", "days", "south", "shared")
     with sql.Database(reader, views_as_tables=True) as database:

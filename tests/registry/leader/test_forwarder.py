@@ -11,7 +11,9 @@ from moldau.worker.rest_server import RestServer
 from tests.support.brokers.ports import refusing_port
 
 HEADERS = {"Authorization": "Basic x", "Accept": "a/b", "Cookie": "c"}
-REQUEST = RestRequest({}, {}, b"{}", (), HEADERS, "POST", "/subjects/a%2Fb?x=1")
+REQUEST = RestRequest(
+    path={}, query={}, body=b"{}", query_pairs=(), headers=HEADERS, method="POST", target="/subjects/a%2Fb?x=1"
+)
 
 
 def test_a_request_is_forwarded_with_its_login_and_without_cookies() -> None:

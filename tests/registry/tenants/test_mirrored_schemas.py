@@ -150,7 +150,7 @@ def test_the_schemas_of_a_cluster_move_into_a_tenant(sites) -> None:
 
 
 def write_record(site: RegistrySite, topic: str, schema_id: int) -> None:
-    Admin(site.connection).create_unless_exists(topic, 1, 1, {})
+    Admin(site.connection).create_unless_exists(topic, partitions=1, replication_factor=1, configs={})
     producer = site.connection.producer({"enable.idempotence": False})
     producer.produce(topic, prefix(schema_id) + b"\x02")
     assert producer.flush(60) == 0

@@ -96,7 +96,7 @@ def test_a_file_without_a_complete_line_does_not_break_the_chain() -> None:
     for begun in (b"", b'{"specver'):
         handle = disk.open_append(f"/audit/{file_name(3)}")
         disk.writev(handle, [begun])
-        assert AuditFiles(disk, "/audit", 1).end() == AuditFileEnd(2, lines.chain, 0, False)
+        assert AuditFiles(disk, "/audit", 1).end() == AuditFileEnd(sequence=2, chain=lines.chain, torn=0, closed=False)
     files = AuditFiles(disk, "/audit", 1 << 30)
     files.write(journal(files).write([EVENT]))
     assert (verdict(disk).problems, verdict(disk).lines) == ([], 4)

@@ -34,13 +34,13 @@ def test_files_begin_anew_when_they_are_large() -> None:
 def test_the_end_of_a_file_is_found_also_after_a_torn_line() -> None:
     journal = AuditJournal(AuditFileEnd(), 10_000, opening)
     data = b"".join(line for each in journal.write([MAKER.event(AuditEventType.CLOSED, 0, {})]) for line in each.lines)
-    assert end_of(file_name(1), len(data), data) == AuditFileEnd(2, journal.chain, 0, True)
+    assert end_of(file_name(1), len(data), data) == AuditFileEnd(sequence=2, chain=journal.chain, torn=0, closed=True)
     torn = data[:-10]
     link = read(data.splitlines()[0])
     assert link is not None
     half = len(torn) - len(data.splitlines()[0]) - 1
     assert end_of(file_name(1), len(torn), torn) == AuditFileEnd(1, link.chain, half, False)
-    assert end_of(file_name(5), 9, b"nonsense\n") == AuditFileEnd(13, GENESIS_HASH, 0, False)
+    assert end_of(file_name(5), 9, b"nonsense\n") == AuditFileEnd(sequence=13, chain=GENESIS_HASH, torn=0, closed=False)
 
 
 def test_other_file_names_have_no_sequence() -> None:

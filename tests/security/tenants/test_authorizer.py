@@ -41,7 +41,15 @@ def random_acl(rng: random.Random) -> AclBinding:
     kind = rng.choice((TOPIC, GROUP, CLUSTER))
     name = CLUSTER_NAME if kind == CLUSTER else rng.choice(NAMES)
     pattern = rng.choice((PatternType.LITERAL, PatternType.PREFIXED))
-    return AclBinding(kind, name, pattern, rng.choice(PRINCIPALS), "*", rng.choice((2, 3, 4)), rng.choice((2, 3, 3)))
+    return AclBinding(
+        resource=kind,
+        name=name,
+        pattern=pattern,
+        principal=rng.choice(PRINCIPALS),
+        host="*",
+        operation=rng.choice((2, 3, 4)),
+        permission=rng.choice((2, 3, 3)),
+    )
 
 
 def test_only_a_tenants_own_acls_decide_for_it_and_for_nobody_else() -> None:

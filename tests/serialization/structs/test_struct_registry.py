@@ -309,7 +309,14 @@ def test_the_json_of_connects_logical_types_is_read_and_written() -> None:
     before_1970 = datetime(1969, 12, 31, 23, 59, 59, 999_000, UTC)
     parent = Row(Decimal("-0.01"))
     row = Row(
-        Decimal("-26588.24"), [None, Decimal("1.00")], long, 0.5, before_1970, 7, date(1969, 12, 30), time(0, 0, 1)
+        price=Decimal("-26588.24"),
+        prices=[None, Decimal("1.00")],
+        numeric=long,
+        share=0.5,
+        at=before_1970,
+        at_ms=7,
+        day=date(1969, 12, 30),
+        opens=time(0, 0, 1),
     )
     row.parent = parent
     data = subject.write(row, **LATEST)

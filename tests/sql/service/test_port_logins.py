@@ -33,7 +33,16 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.external
 
 COLUMNS = {"shop": "VARCHAR", "email": "VARCHAR"}
-VIEW = ViewDeclaration("", "orders", "orders", "", ViewKind.UPDATING, COLUMNS, ("shop",), has_row_keys=True)
+VIEW = ViewDeclaration(
+    program="",
+    name="orders",
+    topic="orders",
+    topic_id="",
+    kind=ViewKind.UPDATING,
+    columns=COLUMNS,
+    key=("shop",),
+    has_row_keys=True,
+)
 PLATFORM = """
 [client]
 config = "root.properties"

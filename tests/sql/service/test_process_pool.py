@@ -25,7 +25,7 @@ def pool(monkeypatch, clock):
         return Mock(login=None, access=access, idle_bytes=300 << 20, child=Mock(poll=lambda: None))
 
     monkeypatch.setattr(pool_module, "QueryProcess", start)
-    with closing(ProcessPool((), 3, 1000 << 20, True, clock)) as pool:
+    with closing(ProcessPool(command=(), size=3, idle_bytes_max=1000 << 20, is_confined=True, now_s=clock)) as pool:
         yield pool
 
 
@@ -35,7 +35,16 @@ def give_up():
 
 @contextmanager
 def running(pool, user, check=give_up, password="secret"):
-    login = ProcessLogin(user, "", {"sasl.password": password}, 1, "", user.rpartition("/")[0], None, Access({}, []))
+    login = ProcessLogin(
+        user,
+        bootstrap="",
+        settings={"sasl.password": password},
+        timeout_s=1,
+        registry="",
+        tenant=user.rpartition("/")[0],
+        tenants=None,
+        access=Access({}, []),
+    )
     with pool.take(login, check) as process:
         process.login = login
         yield process

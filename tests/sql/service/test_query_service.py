@@ -35,7 +35,9 @@ while True:
     send(b"", {Kind.DONE})
 """
 PID = "send(b'%d' % os.getpid())"
-BOUND = ProcessLogin("ann", "", {}, 1, "", "", None, Access({}, []))
+BOUND = ProcessLogin(
+    user="ann", bootstrap="", settings={}, timeout_s=1, registry="", tenant="", tenants=None, access=Access({}, [])
+)
 LOGIN = Mock(latest=BOUND, checked=lambda **_: BOUND)
 
 

@@ -33,7 +33,15 @@ def test_repeated_scans_reuse_their_memory(monkeypatch):
         return run(process, *arguments, **named)
 
     monkeypatch.setattr(QueryProcess, "run", remember)
-    view = ViewDeclaration("", "v", "v", "", ViewKind.UPDATING, {"n": "BIGINT", "note": "TEXT"}, has_row_keys=True)
+    view = ViewDeclaration(
+        program="",
+        name="v",
+        topic="v",
+        topic_id="",
+        kind=ViewKind.UPDATING,
+        columns={"n": "BIGINT", "note": "TEXT"},
+        has_row_keys=True,
+    )
     with ThreadedBroker() as broker:
         connection = Connection.build(broker.bootstrap_servers, "")
         Admin(connection).create_topic("v", 1, 1, {"moldau.view": msgspec.json.encode(view).decode()})

@@ -221,7 +221,9 @@ def test_the_old_topic_of_a_view_names_the_new_topic(dashboard, topics):
     old = view_of(topics, [], program="mover")
     new = topics.new()
     connection = dashboard.connection
-    view = ViewDeclaration("", "v", new, "", ViewKind.WINDOWED, {"n": "INTEGER"})
+    view = ViewDeclaration(
+        program="", name="v", topic=new, topic_id="", kind=ViewKind.WINDOWED, columns={"n": "INTEGER"}
+    )
     wait_until(lambda: old in dashboard.views())
     for _ in range(2):
         publish_views(connection, Admin(connection), "mover", [view], [new])

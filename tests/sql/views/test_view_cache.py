@@ -55,7 +55,15 @@ class Views(Topics):
         return topic
 
     def declare(self, topic: str, kind: str = "BIGINT", *, has_row_keys: bool = True) -> None:
-        view = ViewDeclaration("shop", topic, topic, "", ViewKind.WINDOWED, {"n": kind}, has_row_keys=has_row_keys)
+        view = ViewDeclaration(
+            program="shop",
+            name=topic,
+            topic=topic,
+            topic_id="",
+            kind=ViewKind.WINDOWED,
+            columns={"n": kind},
+            has_row_keys=has_row_keys,
+        )
         with BrokerPool(self.connection) as brokers:
             set_config_of_topics(brokers.any, "moldau.view", {topic: msgspec.json.encode(view).decode()})
         wait_until(lambda: read_declarations(self.connection, [topic]) == {topic: view})
@@ -238,10 +246,21 @@ def test_a_restored_log_with_other_records_at_the_same_offsets_is_noticed(tmp_pa
 
 def test_a_query_of_cached_rows_is_in_the_audit_log(tmp_path) -> None:
     with audited_site(tmp_path) as audited, audited.site.wire("red/admin") as wire:
-        view = ViewDeclaration("shop", "topic-1", "topic-1", "", ViewKind.WINDOWED, {"n": "BIGINT"})
+        view = ViewDeclaration(
+            program="shop",
+            name="topic-1",
+            topic="topic-1",
+            topic_id="",
+            kind=ViewKind.WINDOWED,
+            columns={"n": "BIGINT"},
+        )
         topic = new_topic(wire, name=view.topic, moldau_view=msgspec.json.encode(view).decode())
         for n in range(3):
-            produce(wire, topic, build_batch([Record(0, 1, b"%d" % n, b'{"n": %d}' % n, ())]))
+            produce(
+                wire,
+                topic,
+                build_batch([Record(offset=0, timestamp=1, key=b"%d" % n, value=b'{"n": %d}' % n, headers=())]),
+            )
         with sql.Database(audited.site.connection("red/admin"), limits=LIMITS, views_as_tables=True) as database:
             assert database.query('FROM "topic-1"').records_read == 3
             audited.next_interval()

@@ -94,7 +94,7 @@ def feed(driver, random_, count=60, *, disorder=0, idles=False):
             if random_.random() < 0.4:
                 driver.restart()
     for partition in range(2):
-        driver.put("bids", Bid(-1, "", None, 10**6), partition=partition)
+        driver.put("bids", Bid(item=-1, who="", price=None, at=10**6), partition=partition)
     driver.run()
     return [bid for *_, bid in sorted(sent)]
 

@@ -62,7 +62,10 @@ def test_a_table_has_the_records_of_a_list(seed):
     def decoded(batches, *, uses_kernels):
         runs = [without_markers(batches), listed[:2], batches[:0], concatenated(batches[3:9], batches[20:])]
         runs.append(concatenated(batches[:4], listed[7:11]))
-        parts = [FetchedPartition("t", number, (1 << 40) + 1, 0, run, 0) for number, run in enumerate(runs)]
+        parts = [
+            FetchedPartition(topic="t", partition=number, position=(1 << 40) + 1, next_position=0, batches=run, end=0)
+            for number, run in enumerate(runs)
+        ]
         records, partitions = merged_columns(parts, uses_kernels=uses_kernels)
         return content(records), partitions.tolist(), running_counts(batches), total_size(batches), batches[-1].crc
 
@@ -101,7 +104,7 @@ def test_damaged_data_is_unpacked_as_by_the_general_codec(codec, seed):
 
 
 def test_unusual_zstd_frames_are_unpacked_as_by_the_general_codec():
-    batch = build_batch([Record(0, 0, None, b"value" * 20)], compression="zstd")
+    batch = build_batch([Record(offset=0, timestamp=0, key=None, value=b"value" * 20)], compression="zstd")
     frame = batch[HEADER_SIZE:]
     without_size = zstandard.ZstdCompressor(write_content_size=False).compress
     too_large = without_size(bytes(MAX_DECOMPRESSED + 1))
@@ -119,8 +122,13 @@ def test_unusual_zstd_frames_are_unpacked_as_by_the_general_codec():
 @pytest.mark.parametrize("codec", ["none", "lz4", "zstd"])
 def test_small_batches_need_no_call_each(codec, monkeypatch):
     monkeypatch.delattr(decompression._Output, "_append_records")
-    table = indexed_batches(bytearray(build_batch([Record(0, 0, None, b"value" * 20)], compression=codec) * 9))
-    assert columns(FetchedPartition("t", 0, 0, 1, table, 1)).values == [b"value" * 20] * 9
+    table = indexed_batches(
+        bytearray(build_batch([Record(offset=0, timestamp=0, key=None, value=b"value" * 20)], compression=codec) * 9)
+    )
+    assert (
+        columns(FetchedPartition(topic="t", partition=0, position=0, next_position=1, batches=table, end=1)).values
+        == [b"value" * 20] * 9
+    )
 
 
 def test_without_numba_the_batches_are_listed(monkeypatch):
@@ -131,6 +139,8 @@ def test_without_numba_the_batches_are_listed(monkeypatch):
 @pytest.mark.parametrize("others", [0, 3, 70])
 def test_a_header_is_found_by_its_name(others):
     headers = [[], [("wanter", b"wanted")], [("other", None)] * others + [("wanted", b"")]]
-    records = columns(part([[Record(0, 0, None, b"wanted", own) for own in headers]]))
+    records = columns(
+        part([[Record(offset=0, timestamp=0, key=None, value=b"wanted", headers=own) for own in headers]])
+    )
     assert records.may_have_header("wanted")
     assert not records.slice(0, 2).may_have_header("wanted")

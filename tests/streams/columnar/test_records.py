@@ -39,7 +39,7 @@ def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "n
             placed.append(record._replace(offset=offset))
             offset += 1
         built.append(RecordBatch(build_batch(placed, base_offset=placed[0].offset, compression=codec)))
-    return FetchedPartition("t", 0, position, offset, built, offset)
+    return FetchedPartition(topic="t", partition=0, position=position, next_position=offset, batches=built, end=offset)
 
 
 def content(records: RecordColumns) -> list[list[object]]:
@@ -69,9 +69,21 @@ def test_a_slice_keeps_its_values_as_lines() -> None:
 
 
 def test_values_without_line_feeds_are_lines() -> None:
-    assert columns(part([[Record(0, 0, None, b"a"), Record(0, 0, b"k", b"")]])).lines is not None
-    assert columns(part([[Record(0, 0, None, b"a\nb")]])).lines is None
-    assert columns(part([[Record(0, 0, None, None)]])).lines is None
+    assert (
+        columns(
+            part(
+                [
+                    [
+                        Record(offset=0, timestamp=0, key=None, value=b"a"),
+                        Record(offset=0, timestamp=0, key=b"k", value=b""),
+                    ]
+                ]
+            )
+        ).lines
+        is not None
+    )
+    assert columns(part([[Record(offset=0, timestamp=0, key=None, value=b"a\nb")]])).lines is None
+    assert columns(part([[Record(offset=0, timestamp=0, key=None, value=None)]])).lines is None
 
 
 def test_broken_records_are_refused() -> None:
@@ -100,7 +112,15 @@ def test_lz4_batches_of_several_blocks_stay_intact_while_later_fetches_are_decod
     # Random bytes are stored without compression, and zeros exceed the expected ratio.
     fetches = [
         part(
-            [[Record(0, 0, None, value) for value in (rng.randbytes(400_000), bytes([fill]) * 3_000_000)]] * 2, 0, "lz4"
+            [
+                [
+                    Record(offset=0, timestamp=0, key=None, value=value)
+                    for value in (rng.randbytes(400_000), bytes([fill]) * 3_000_000)
+                ]
+            ]
+            * 2,
+            0,
+            "lz4",
         )
         for fill in range(3)
     ]
@@ -110,7 +130,7 @@ def test_lz4_batches_of_several_blocks_stay_intact_while_later_fetches_are_decod
 
 
 def test_a_truncated_lz4_block_is_corrupt() -> None:
-    whole = part([[Record(0, 0, None, b"value" * 1000)]], 0, "lz4")
+    whole = part([[Record(offset=0, timestamp=0, key=None, value=b"value" * 1000)]], 0, "lz4")
     data = bytearray(whole.batches[0].data())
     data[61 + 7] -= 1  # the size of the first block
     with pytest.raises(CorruptData):
@@ -118,7 +138,7 @@ def test_a_truncated_lz4_block_is_corrupt() -> None:
 
 
 def test_a_tombstone_without_a_count_of_headers_is_corrupt() -> None:
-    whole = part([[Record(0, 0, None, None)]])
+    whole = part([[Record(offset=0, timestamp=0, key=None, value=None)]])
     data = bytearray(whole.batches[0].data())[:-1]
     data[11] -= 1  # the size of the batch
     data[61] -= 2  # that of the record, as a varint

@@ -116,7 +116,14 @@ class SqlWorkload:
         encoded_key = None if key is None else key.encode()
         partition = (row["seq"] if encoded_key is None else sum(encoded_key)) % partitions
         value = None if row is None else json.dumps(row).encode()
-        return Input(table, partition, encoded_key, value, int(time.timestamp() * 1000), event)
+        return Input(
+            topic=table,
+            partition=partition,
+            key=encoded_key,
+            value=value,
+            timestamp=int(time.timestamp() * 1000),
+            source=event,
+        )
 
 
 class SumsWorkload(SqlWorkload):
@@ -176,11 +183,11 @@ class PythonWorkload:
         self.inputs = [
             Input(
                 record.topic,
-                record.key % partitions,
-                key,
-                value,
-                START_MS + record.time,
-                None if record in ticks else record,
+                partition=record.key % partitions,
+                key=key,
+                value=value,
+                timestamp=START_MS + record.time,
+                source=None if record in ticks else record,
             )
             for record in records + ticks
             for key, value in encoded_records(record)

@@ -240,7 +240,16 @@ def test_a_table_output_that_would_lack_a_name_or_keep_other_rows_stops_the_prog
 def test_the_loss_is_named_and_a_step_that_rejects_its_state_keeps_its_layout() -> None:
     driver = started(sales(n=N))
     editor = ProgramEditor(sales(cents=CENTS, n=N).plan())
-    storage = MemoryStorage(1, driver._log, None, None, {}, set(), ProgramEditor(driver._plan).manifest, ())
+    storage = MemoryStorage(
+        partitions=1,
+        log=driver._log,
+        writer=None,
+        fetch_schemas=None,
+        offsets={},
+        routes=set(),
+        stored=ProgramEditor(driver._plan).manifest,
+        sent=(),
+    )
     comparison = editor.compare(storage)
     assert [difference.loss for difference in comparison.stages.values()] == ["column cents counts only future records"]
     storage.save(comparison.accepted())

@@ -267,7 +267,16 @@ def test_an_aggregate_that_counts_from_now_on_is_not_used_in_a_formula_or_filter
 def test_edits_are_still_detected_after_a_step_has_rejected_a_stored_value():
     driver = started(large(0), partitions=1)
     driver.restart(large(0))
-    storage = MemoryStorage(1, driver._log, None, None, {}, set(), driver._manifest, ())
+    storage = MemoryStorage(
+        partitions=1,
+        log=driver._log,
+        writer=None,
+        fetch_schemas=None,
+        offsets={},
+        routes=set(),
+        stored=driver._manifest,
+        sent=(),
+    )
     ProgramEditor(large(0).plan()).distrust(storage, "in-table")
     with expired(START + 1):
         driver.restart(large(0), rebuild=True)

@@ -27,7 +27,18 @@ def as_released(manifest: Manifest) -> Manifest:
 
 def compared(editor: ProgramEditor, stored: Manifest):
     offsets = {("in", 0): TaskProgress(1, "", {})}
-    return editor.compare(MemoryStorage(1, lambda _: [[]], None, None, offsets, set(), stored, ()))
+    return editor.compare(
+        MemoryStorage(
+            partitions=1,
+            log=lambda _: [[]],
+            writer=None,
+            fetch_schemas=None,
+            offsets=offsets,
+            routes=set(),
+            stored=stored,
+            sent=(),
+        )
+    )
 
 
 def counts(**limits: int) -> App:

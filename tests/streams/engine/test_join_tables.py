@@ -136,7 +136,9 @@ def test_a_copy_without_times_and_its_pending_records_continue():
     for key, value in [(b"a", b'{"cents":1}'), (b"b", b'{"cents":2}'), (b"b", None), (b"\0moldau.read:0", b"1")]:
         driver.put("app-prices-join-table", value, key=key)
     for item in "ab":
-        pending = encode_join_record(JoinRecord(5, msgspec.json.encode(Order(item, 5)), 5, 0, 0))
+        pending = encode_join_record(
+            JoinRecord(stream_time=5, value=msgspec.json.encode(Order(item, 5)), timestamp=5, partition=0, offset=0)
+        )
         driver.put("app-prices-join-repartition", pending, key=item)
     driver.restart()
     driver.put("prices", Price(3), key="a", at=50)

@@ -15,7 +15,7 @@ from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import TimeProgress
 
-SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
+SECONDS = Grouping(by={}, kinds={}, window=tumbling(timedelta(seconds=1)), grace_ms=500)
 
 
 def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:

@@ -127,7 +127,14 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
     partitions = random.randint(1, 3)
     spills = random.random() < 0.05
     lag_seed = random.choice([None, seed])
-    return Scenario(programs[0], (*actions, inputs.check()), partitions, spills, lag_seed, random.random() < 0.7)
+    return Scenario(
+        program=programs[0],
+        actions=(*actions, inputs.check()),
+        partitions=partitions,
+        spills=spills,
+        lag_seed=lag_seed,
+        prefers_keeping=random.random() < 0.7,
+    )
 
 
 class RandomInputs:

@@ -262,7 +262,7 @@ def test_a_chain_of_operators_equals_plain_loops(seed):
     names = numbers()
     row = msgspec.defstruct("Row", [("k", key), ("v", int), ("at", int)])
     idle = rng.choice([None, timedelta(seconds=5), timedelta(seconds=5)])
-    program = Program(rng, App("chain"), key, idle, lambda: f"s{next(names)}", row, {})
+    program = Program(rng, app=App("chain"), key=key, idle=idle, name=lambda: f"s{next(names)}", row=row, inputs={})
     stage = program.chain(rng.randint(2, 3))
     stage = program.tables(stage) if rng.random() < 0.25 else stage
     stage.stream.group_by("k", "v", "at").aggregate("rows", n=count()).to("rows")

@@ -50,7 +50,7 @@ def test_a_child_stops_when_its_parent_is_gone(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("signal.alarm", alarm := Mock())
     parent, child = multiprocessing.Pipe()
     with parent, child:
-        parent.send(ChildSpec(Connection("", {}), "", ListenerSecurity(), False, {}))
+        parent.send(ChildSpec(Connection("", {}), http="", security=ListenerSecurity(), once=False, pem_files={}))
         link = ParentLink(os.dup(child.fileno()))
         stopping = ShutdownFlag()
         link.start(lambda: ChildReport(ProgramReport("words")), stopping)
@@ -73,7 +73,7 @@ def test_the_error_of_a_child_becomes_the_error_of_the_program(monkeypatch: pyte
     monkeypatch.setattr("moldau.cli.services.streams.load", Mock(side_effect=ValueError("a bad word")))
     parent, child = multiprocessing.Pipe()
     with parent, child:
-        parent.send(ChildSpec(Connection("", {}), "", ListenerSecurity(), False, {}))
+        parent.send(ChildSpec(Connection("", {}), http="", security=ListenerSecurity(), once=False, pem_files={}))
         assert stream_child.main("words:app", str(os.dup(child.fileno()))) == 1
         monkeypatch.setattr(process_pool._WorkerSupervisor, "latest", parent.recv())
     with pytest.raises(ProcessFailed, match="a bad word"):

@@ -20,9 +20,9 @@ def test_the_time_advances_although_a_partition_never_reaches_its_end():
 
 def test_with_once_the_time_advances_only_while_records_arrive():
     times = ReadTimes(1200, once=True)
-    assert time_at(times, 0, 0, 5000) == 1200
+    assert time_at(times, position=0, end=0, fetched_ms=5000) == 1200
     times.input_ms = 6100
-    assert time_at(times, 0, 0, 9000) == 6100
+    assert time_at(times, position=0, end=0, fetched_ms=9000) == 6100
 
 
 def test_progress_messages_end_with_the_time():

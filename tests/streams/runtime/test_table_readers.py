@@ -77,7 +77,10 @@ def test_the_held_records_of_a_lost_partition_never_pass(monkeypatch):
     tables.awaited.return_value = [("users", 0)]
     tables.have_rows.return_value = False
     barrier = table_readers.TableBarrier(Mock(), Mock(join_tables=tables), Mock(positions={}, limits={}))
-    lost, kept = (FetchedPartition("views", partition, 5, 7, [], 7) for partition in range(2))
+    lost, kept = (
+        FetchedPartition(topic="views", partition=partition, position=5, next_position=7, batches=[], end=7)
+        for partition in range(2)
+    )
     assert barrier.passed([lost, kept]) == []
     barrier.forget([("views", 0)])
     assert barrier.positions == {("views", 1): 5}

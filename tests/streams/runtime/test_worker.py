@@ -417,14 +417,16 @@ def test_a_record_for_a_missing_topic_is_a_dead_letter(tmp_path: Path) -> None:
 
 def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
     batches = [
-        RecordBatch(build_batch([Record(at + n, 0, None, b"") for n in range(3)], base_offset=at))
+        RecordBatch(build_batch([Record(at + n, timestamp=0, key=None, value=b"") for n in range(3)], base_offset=at))
         for at in (5, 8, 11, 20)
     ]
-    found = list(pieces(FetchedPartition("t", 0, 6, 25, batches, 25), 6))
+    found = list(
+        pieces(FetchedPartition(topic="t", partition=0, position=6, next_position=25, batches=batches, end=25), 6)
+    )
     assert [(piece.position, piece.next_position, len(piece.batches)) for piece in found] == [(6, 11, 2), (11, 25, 2)]
-    assert list(pieces(FetchedPartition("t", 0, 6, 9, [], 9), 6)) == [
-        FetchedPartition("t", 0, 6, 9, [], 9)
-    ]  # markers only
+    assert list(
+        pieces(FetchedPartition(topic="t", partition=0, position=6, next_position=9, batches=[], end=9), 6)
+    ) == [FetchedPartition(topic="t", partition=0, position=6, next_position=9, batches=[], end=9)]  # markers only
 
 
 def test_once_raises_if_no_broker_is_reachable(monkeypatch: pytest.MonkeyPatch) -> None:

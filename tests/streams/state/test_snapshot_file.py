@@ -13,7 +13,10 @@ from moldau.streams.state.snapshot_file import CorruptStateSnapshot, SnapshotFil
 from tests.support.faults.memory_files import MemoryFiles
 
 PATH = "/state/t-0.snapshot"
-OLD, NEW = (SnapshotFileHeader("t", 0, b"i" * 16, offset, "shape", b"", 1) for offset in (5, 9))
+OLD, NEW = (
+    SnapshotFileHeader(topic="t", partition=0, topic_id=b"i" * 16, offset=offset, shape="shape", times=b"", taken_ms=1)
+    for offset in (5, 9)
+)
 
 
 def frame(*numbers: int) -> pl.DataFrame:

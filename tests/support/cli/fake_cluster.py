@@ -96,7 +96,9 @@ class FakeCluster:
         member = MemberDescription("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)))
         if name != "billing":
             raise NotFound(f"group {name} does not exist")
-        return GroupDescription("billing", "stable", "classic", 1, "range", (member,))
+        return GroupDescription(
+            name="billing", state="stable", kind="classic", coordinator=1, assignor="range", members=(member,)
+        )
 
     reads_share_groups = True
 
@@ -131,7 +133,9 @@ class FakeCluster:
         return dict(before)
 
     def description(self) -> ClusterDescription:
-        return ClusterDescription("cluster", 1, (BrokerNode(1, "here", 9092, None), BrokerNode(2, "there", 9092, "r")))
+        return ClusterDescription(
+            "cluster", 1, (BrokerNode(id=1, host="here", port=9092, rack=None), BrokerNode(2, "there", 9092, "r"))
+        )
 
     def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         self.orders.append(("at", dict(times)))

@@ -198,7 +198,16 @@ class Groups:
             instance_id=how["instance"],
             generation=how["generation"],
             retention_ms=how["retention"],
-            offsets=[OffsetToCommit(how["topic"], how["topic_id"], how["partition"], offset, -1, how["metadata"])],
+            offsets=[
+                OffsetToCommit(
+                    topic=how["topic"],
+                    topic_id=how["topic_id"],
+                    partition=how["partition"],
+                    offset=offset,
+                    leader_epoch=-1,
+                    metadata=how["metadata"],
+                )
+            ],
             knows_group_id_not_found=version >= 9,
         )
         return Asked(self.coordinator.commit(ask))

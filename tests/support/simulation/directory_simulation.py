@@ -182,7 +182,19 @@ class Lives(partition_simulation.Simulation):
         records = [self._record(number) for number in range(self.dice.randrange(1, 3))]
         codec = self.dice.choice(("none", "none", "gzip"))
         batch = build_batch(records, producer=producer, transactional=transactional, compression=codec)
-        self._append_to(life, batch, Sent(0, len(records) - 1, producer, transactional, None, records, batch))
+        self._append_to(
+            life,
+            batch,
+            Sent(
+                base=0,
+                last=len(records) - 1,
+                producer=producer,
+                transactional=transactional,
+                marker=None,
+                records=records,
+                content=batch,
+            ),
+        )
 
     def _record(self, number: int) -> Record:
         self._values += 1
@@ -227,7 +239,19 @@ class Lives(partition_simulation.Simulation):
             id = self.dice.choice(running)
             kind = self.dice.choice((ABORT, COMMIT))
             batch = build_marker((id, 0), 0, self.clock.wall_ms(), commit=kind == COMMIT)
-            self._append_to(life, batch, Sent(0, 0, ProducerSequence(id, 0, -1), True, kind, [], batch))
+            self._append_to(
+                life,
+                batch,
+                Sent(
+                    base=0,
+                    last=0,
+                    producer=ProducerSequence(id, 0, -1),
+                    transactional=True,
+                    marker=kind,
+                    records=[],
+                    content=batch,
+                ),
+            )
 
     def _commit(self) -> None:
         """The other replicas have more of it."""

@@ -247,7 +247,7 @@ class Node:
         )
         known = QuorumNodes(CLUSTER, self.world.static, self.world.bootstrap, self.endpoints, LISTENER)
         config = replace(CONFIG, auto_join=self.auto_join)
-        self.quorum = QuorumDriver(log, DIRECTORY, host, self.key, config, known)
+        self.quorum = QuorumDriver(log, DIRECTORY, host, me=self.key, config=config, nodes=known)
         self.quorum.may_join = lambda: self.may_join
         self.machine = Machine(self)
         self.quorum.load(self.machine)

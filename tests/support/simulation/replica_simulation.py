@@ -326,7 +326,14 @@ class Controller:
         self.fenced: set[int] = set()
         self.topic_id = TOPIC_ID
         self.rates: dict[str, str] = {}
-        self.state = PartitionImage(1, 0, 0, (1, 2, 3), (1, 2, 3), (bytes(15) + b"\x01",) * 3)
+        self.state = PartitionImage(
+            leader=1,
+            leader_epoch=0,
+            partition_epoch=0,
+            replicas=(1, 2, 3),
+            isr=(1, 2, 3),
+            directories=(bytes(15) + b"\x01",) * 3,
+        )
         self.offset = 0
 
     def image(self) -> MetadataImage:
@@ -404,7 +411,12 @@ class Controller:
             self.topic_id = self._world.dice.randbytes(16)
             replicas = tuple(self.epochs)
             self.state = PartitionImage(
-                self._world.dice.choice(live), 0, 0, replicas, tuple(live), (bytes(15) + b"\x01",) * 3
+                leader=self._world.dice.choice(live),
+                leader_epoch=0,
+                partition_epoch=0,
+                replicas=replicas,
+                isr=tuple(live),
+                directories=(bytes(15) + b"\x01",) * 3,
             )
             self.publish()
             self._world.reset()

@@ -367,15 +367,15 @@ class BalancedWorld(World):
             if led[place].is_balancing or set(up).issuperset(led[place].replicas):
                 raise Broken(f"the move of {place} never ends: {led[place]}")
         resting = RestingCluster(
-            {
+            replicas={
                 place: tuple(id for id in state.replicas if id not in state.removing)
                 for place, state in partitions.items()
             },
-            {place: self._size(place) for place in partitions},
-            {id: self.racks[id] for id in up},
-            {id: self._disk(id).used() for id in up},
-            {id: self._releasing(id) for id in up},
-            frozenset(settled),
+            sizes={place: self._size(place) for place in partitions},
+            racks={id: self.racks[id] for id in up},
+            used={id: self._disk(id).used() for id in up},
+            releasing={id: self._releasing(id) for id in up},
+            settled=frozenset(settled),
         )
         if problem := next(resting.problems(), None):
             raise Broken(f"at rest, {problem}: {resting}")

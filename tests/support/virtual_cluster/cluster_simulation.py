@@ -95,11 +95,11 @@ class Machine:
         self.disk.now_ms = self.clock.wall_ms()
         self.process = BrokerProcess(
             self.id,
-            world.settings(self.id),
-            self.disk,
-            self.clock,
-            world.network,
-            (1,) if world.network.calm else SYNC_MS,
+            settings=world.settings(self.id),
+            disk=self.disk,
+            clock=self.clock,
+            network=world.network,
+            sync_ms=(1,) if world.network.calm else SYNC_MS,
         )
         world.processes.append(self.process)
 

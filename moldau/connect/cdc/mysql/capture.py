@@ -170,7 +170,7 @@ class Capture:
             )
             return None
         source = source_block(self._settings, table, time.time_ns() // 1000, *self._place[:2], "true")
-        return schema_change(self._settings, source, rows[0][1], "CREATE", table, current)
+        return schema_change(self._settings, source, ddl=rows[0][1], kind="CREATE", table=table, after=current)
 
     def _begin_again(self, error: BinlogGone) -> None:
         """Take a new snapshot because the needed binlog is gone. Raise `error` if `snapshot.mode` forbids that."""

@@ -86,9 +86,9 @@ class MappedTables:
         current = self._catalog.describe(name)
         is_versioned = current is not None and current.kind == "SYSTEM VERSIONED"
         try:
-            logged = TableMap(event.body, self.charsets, None, None, is_mariadb=self.server.is_mariadb)
+            logged = TableMap(event.body, self.charsets, current=None, earlier=None, is_mariadb=self.server.is_mariadb)
         except Unreadable:  # Continue without decoders, because a table that is not captured must not stop the task.
-            return None, Parent(keys, name, None, (), is_versioned=is_versioned)
+            return None, Parent(keys, name, table=None, readers=(), is_versioned=is_versioned)
         return None, Parent(keys, name, logged.table, logged.readers, is_versioned=is_versioned)
 
     def _mapped(self, event: Event, table: TableId, place: str) -> Mapped | None:

@@ -351,7 +351,9 @@ class Stream:
         after = self._catalog.describe(table) if kind in ("CREATE", "ALTER") else None
         if after is not None and self.server.mentions_later(self.binlog.file, event.end, table.name):
             after = None
-        return schema_change(self.settings, self._source(transaction, event, table), text, kind, table, after)
+        return schema_change(
+            self.settings, source=self._source(transaction, event, table), ddl=text, kind=kind, table=table, after=after
+        )
 
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
         """Return the `source` block for the records of an event."""

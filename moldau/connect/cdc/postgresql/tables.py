@@ -190,7 +190,14 @@ class CapturedTable:
                 f"the key column {self.id}.{omitted[0]} has a type that Debezium's records lack; "
                 "set include.unknown.datatypes=true, or exclude the table"
             )
-        self.events = TableEvents(self._settings, self.id, self._columns, self._key, SOURCE, transactions)
+        self.events = TableEvents(
+            connector=self._settings,
+            table=self.id,
+            columns=self._columns,
+            primary_key=self._key,
+            source_schema=SOURCE,
+            transactions=transactions,
+        )
         self.key_places = [field.at for field in self.events.key_fields]
         self.has_logged_key = all(self.relation.columns[at].in_identity for at in self.key_places)
         self._used = sorted({*self.key_places, *(field.at for field in self.events.fields)})

@@ -65,7 +65,14 @@ class FileFollower:
         clock = PollClock(history.ran_ms)
         trackers = TrackedFiles(contents, files, options.open_files_max)
         self._context = context = FollowContext(
-            options, clock, self.notices, files, contents, self.generations, trackers, SearchSchedule()
+            options,
+            clock,
+            self.notices,
+            files,
+            files=contents,
+            generations=self.generations,
+            trackers=trackers,
+            searches=SearchSchedule(),
         )
         self._watched = watched
         self._finder = FileFinder(files, selection, self.notices.left_out, watched, self.generations.by_key)

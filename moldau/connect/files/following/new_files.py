@@ -101,7 +101,15 @@ class NewFiles:
             return
         if generation is None and path != key and stat.id not in self.search_context.repeats:
             generation = self._moved_generation(path, key, handle)
-        tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
+        tracker = TrackedFile(
+            path,
+            stat,
+            key,
+            generation=None,
+            position=None,
+            active_ms=now_ms,
+            limit=stat.size if context.options.once else None,
+        )
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
             # The new file seems to be a copy of a deleted file that was never read, so read only the copy. The contents
             # may match only by coincidence, and the real copy may arrive later. The deleted file therefore stays

@@ -122,7 +122,9 @@ class DeadLetterQueue:
         require_permissions(writer, [RequiredAcl("write" if has_own_clients else "write,create", TOPIC, topic)])
         cluster = Admin(admin)
         if not cluster.has_topic(topic):
-            cluster.create_unless_exists(topic, 1, self.settings.dead_replicas, {})
+            cluster.create_unless_exists(
+                topic, partitions=1, replication_factor=self.settings.dead_replicas, configs={}
+            )
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,

@@ -103,13 +103,13 @@ def mysql_address(place: Mapping[str, str], asked: Mapping[str, str], *, mariadb
     files = {role: left.pop(name) for name, role in _TLS_FILES.items() if name in left}
     address = MySQLAddress(
         parameters,
-        _ssl_mode(left, files, mariadb=mariadb),
-        files,
-        left.pop("sessionVariables", ""),
-        _choice(left, "zeroDateTimeBehavior", _ZERO_DATES, "text"),
-        _choice(left, "transformedBitIsBoolean", _BOOLEANS, False),
-        _choice(left, "yearIsDateType", _BOOLEANS, True),
-        _tls_versions(left),
+        ssl_mode=_ssl_mode(left, files, mariadb=mariadb),
+        tls_files=files,
+        session_variables=left.pop("sessionVariables", ""),
+        zero_dates=_choice(left, "zeroDateTimeBehavior", _ZERO_DATES, "text"),
+        has_booleans=_choice(left, "transformedBitIsBoolean", _BOOLEANS, False),
+        year_is_date=_choice(left, "yearIsDateType", _BOOLEANS, True),
+        tls_versions=_tls_versions(left),
     )
     for name in left:
         advice = ": give PEM files as ssl_ca, ssl_cert and ssl_key" if "store" in name.lower() else ""

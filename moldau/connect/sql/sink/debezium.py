@@ -166,7 +166,12 @@ class DebeziumSqlSink(BaseSqlSink):
             retry_backoff_ms=self.retry_backoff_ms,
             statement_rows=max(self.batch_size, 1),
             names=SettingNames(
-                format_name, "primary.key.mode", "primary.key.fields", evolves, evolves, "field.include.list"
+                format_name,
+                pk_mode="primary.key.mode",
+                pk_fields="primary.key.fields",
+                creates=evolves,
+                evolves=evolves,
+                fields="field.include.list",
             ),
             listed_fields={entry.rpartition(":")[2] for entry in self.included},
             is_written=_field_filter(self.included, self.excluded),

@@ -83,7 +83,7 @@ def _changes(context: PageContext, current: list[ConfigDescription]) -> tuple[di
 @PAGE.post("/topics/{topic}/partitions")
 def increase_partitions(context: PageContext) -> Response:
     name = context.params["topic"]
-    total = int_field(context.form, "total", 0, 100_000)
+    total = int_field(context.form, "total", default=0, most=100_000)
     with context.login.brokers() as brokers:
         topic = all_topics(brokers).get(name)
     # The console checks this itself, because Apache Kafka would add partitions to an event topic.

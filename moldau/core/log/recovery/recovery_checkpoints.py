@@ -421,7 +421,9 @@ class Checkpointer:
         fresh = generation == log.fencing.generation and batches - filed < _LAG_BATCHES
         if fresh and not log.durable and not log.checkpoint.snapshots and list(log.checkpoint.unindexed) == [active]:
             self._pointed[log] = batches
-            return LogCheckpoint(log, log.fencing.files, log.written_offset, [active], (), [])
+            return LogCheckpoint(
+                log, log.fencing.files, log.written_offset, segments=[active], indexes=(), snapshots=[]
+            )
         self._pointed.pop(log, None)
         self._filed[log] = (log.fencing.generation, batches)
         return capture_checkpoint(log)

@@ -53,7 +53,9 @@ class LocalStart:
             files = log.fencing.files
             start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
             queued = dict(log.checkpoint.snapshots).get(offset)
-            work = partial(_store, files, source_of(log, "", (offset, offset), 0), queued, start)
+            work = partial(
+                _store, files, source_of(log, name="", offsets=(offset, offset), chunk_bytes=0), queued, start
+            )
             self._in_background(work, partial(self._stored, offset, files, retry))
         return min(prepared, offset)
 

@@ -72,7 +72,15 @@ def _upload_run(bucket: Bucket, files: Files, path: str, name: str, run: Run, pi
         content = files.pread(run.file.handle, piece_bytes, position)
         bucket.put(f"{path}/{name}", run_piece(number), content, key)
         checksums.append(crc32c(content))
-    return RemoteRun(name, run.scope.begin, run.scope.end, run.scope.floor, size, tuple(checksums), key)
+    return RemoteRun(
+        name,
+        base_offset=run.scope.begin,
+        end_offset=run.scope.end,
+        floor=run.scope.floor,
+        size=size,
+        checksums=tuple(checksums),
+        key=key,
+    )
 
 
 def download_run(bucket: Bucket, files: Files, path: str, run: RemoteRun, target: str) -> None:

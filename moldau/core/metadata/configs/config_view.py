@@ -89,7 +89,15 @@ def option_entry(option: Option, value: str | None, synonyms: list[ConfigSynonym
     """Build the DescribeConfigs entry of an option. The first synonym determines its source."""
     source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
     text = option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
-    return ConfigEntry(option.key, value, source, False, ConfigType[option.kind], synonyms, text)
+    return ConfigEntry(
+        name=option.key,
+        value=value,
+        source=source,
+        read_only=False,
+        type=ConfigType[option.kind],
+        synonyms=synonyms,
+        documentation=text,
+    )
 
 
 def _broker_entry(option: Option, value: str | None, synonyms: list[ConfigSynonym]) -> ConfigEntry:
@@ -253,7 +261,14 @@ class ConfigView:
         value = text if plain else None
         kind = ConfigType.STRING if plain else ConfigType.UNKNOWN
         return ConfigEntry(
-            key, value, source, not plain, kind, [ConfigSynonym(key, value, source)], "", sensitive=not plain
+            name=key,
+            value=value,
+            source=source,
+            read_only=not plain,
+            type=kind,
+            synonyms=[ConfigSynonym(key, value, source)],
+            documentation="",
+            sensitive=not plain,
         )
 
     def _synonyms(self, image: MetadataImage, key: str) -> list[ConfigSynonym]:

@@ -55,7 +55,10 @@ class GroupSettings:
         "consumer.heartbeat.interval.ms", 5000, "How often members of a consumer group send heartbeats."
     )
     consumer_assignment_interval_ms: int = _number(
-        "consumer.assignment.interval.ms", 1000, "The minimum time between two assignments of a consumer group.", 0
+        "consumer.assignment.interval.ms",
+        default=1000,
+        doc="The minimum time between two assignments of a consumer group.",
+        at_least=0,
     )
     share_session_timeout_ms: int = _number(
         "share.session.timeout.ms", 45_000, "The session timeout of members of a share group."
@@ -64,16 +67,25 @@ class GroupSettings:
         "share.heartbeat.interval.ms", 5000, "How often members of a share group send heartbeats."
     )
     share_assignment_interval_ms: int = _number(
-        "share.assignment.interval.ms", 1000, "The minimum time between two assignments of a share group.", 0
+        "share.assignment.interval.ms",
+        default=1000,
+        doc="The minimum time between two assignments of a share group.",
+        at_least=0,
     )
     share_record_lock_duration_ms: int = _number(
-        "share.record.lock.duration.ms", 30_000, "How long a record is locked by the member that received it.", 1000
+        "share.record.lock.duration.ms",
+        default=30_000,
+        doc="How long a record is locked by the member that received it.",
+        at_least=1000,
     )
     share_delivery_count_limit: int = _number(
-        "share.delivery.count.limit", 5, "The maximum number of deliveries of a record.", 2
+        "share.delivery.count.limit", default=5, doc="The maximum number of deliveries of a record.", at_least=2
     )
     share_partition_max_record_locks: int = _number(
-        "share.partition.max.record.locks", 2000, "The maximum number of locked records in a partition.", 100
+        "share.partition.max.record.locks",
+        default=2000,
+        doc="The maximum number of locked records in a partition.",
+        at_least=100,
     )
     share_auto_offset_reset: str = option(
         "share.auto.offset.reset",
@@ -94,9 +106,9 @@ class GroupSettings:
     )
     share_retry_backoff_ms: int = _number(
         "moldau.share.retry.backoff.ms",
-        0,
-        "How long a released record waits for its second delivery. The time doubles with each further delivery.",
-        0,
+        default=0,
+        doc="How long a released record waits for its second delivery. The time doubles with each further delivery.",
+        at_least=0,
     )
     share_retry_backoff_max_ms: int = _number(
         "moldau.share.retry.backoff.max.ms", 300_000, "The longest time that a released record waits."
@@ -125,13 +137,19 @@ class GroupSettings:
         "streams.heartbeat.interval.ms", 5000, "How often members of a streams group send heartbeats."
     )
     streams_assignment_interval_ms: int = _number(
-        "streams.assignment.interval.ms", 1000, "The minimum time between two assignments of a streams group.", 0
+        "streams.assignment.interval.ms",
+        default=1000,
+        doc="The minimum time between two assignments of a streams group.",
+        at_least=0,
     )
     streams_initial_rebalance_delay_ms: int = _number(
-        "streams.initial.rebalance.delay.ms", 3000, "How long a new streams group waits for more members.", 0
+        "streams.initial.rebalance.delay.ms",
+        default=3000,
+        doc="How long a new streams group waits for more members.",
+        at_least=0,
     )
     streams_num_standby_replicas: int = _number(
-        "streams.num.standby.replicas", 0, "Standby tasks for each task of a streams group.", 0
+        "streams.num.standby.replicas", default=0, doc="Standby tasks for each task of a streams group.", at_least=0
     )
 
 

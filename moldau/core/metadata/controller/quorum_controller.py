@@ -313,7 +313,12 @@ class QuorumController:
             config = dead_letter_config(self.settings.node_settings(self.latest))
             dead_letters = DeadLetterPolicy(self.latest, self.settings.topics, config, voters)
             decision = decide_alterations(
-                self.latest, alterations, brokers, self.settings.group_limits, self.topic_policy(), dead_letters
+                image=self.latest,
+                alterations=alterations,
+                brokers=brokers,
+                group_limits=self.settings.group_limits,
+                policy=self.topic_policy(),
+                dead_letters=dead_letters,
             )
         elif all(of_tenants):
             around = tenant_alteration.Surroundings(voters, self._random)

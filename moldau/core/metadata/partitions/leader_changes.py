@@ -86,7 +86,14 @@ def elect_preferred(image: MetadataImage, settings: TopicConfigLookup) -> Iterat
     def elsewhere(partition: PartitionImage) -> bool:
         return partition.leader != partition.replicas[0] and partition.replicas[0] in partition.isr
 
-    yield from _changes(image, elsewhere, _unchanged, LeaderCandidates(image), settings, ElectionStrategy.PREFERRED)
+    yield from _changes(
+        image,
+        concerned=elsewhere,
+        target=_unchanged,
+        candidates=LeaderCandidates(image),
+        settings=settings,
+        choice=ElectionStrategy.PREFERRED,
+    )
 
 
 def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:

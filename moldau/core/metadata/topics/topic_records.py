@@ -137,16 +137,16 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
         record.leader,
         record.leader_epoch,
         record.partition_epoch,
-        _shared(tuple(record.replicas)),
-        _shared(tuple(record.isr)),
-        _shared(tuple(directories)),
-        tuple(record.adding_replicas),
-        tuple(record.removing_replicas),
-        tuple(record.eligible_leader_replicas or ()),
-        tuple(record.last_known_elr or ()),
-        record.leader_recovery_state,
-        tuple(record.original_replicas),
-        _last_move(record.move[0]) if record.move else None,
+        replicas=_shared(tuple(record.replicas)),
+        isr=_shared(tuple(record.isr)),
+        directories=_shared(tuple(directories)),
+        adding=tuple(record.adding_replicas),
+        removing=tuple(record.removing_replicas),
+        eligible=tuple(record.eligible_leader_replicas or ()),
+        last_known_eligible=tuple(record.last_known_elr or ()),
+        recovery_state=record.leader_recovery_state,
+        original=tuple(record.original_replicas),
+        last_move=_last_move(record.move[0]) if record.move else None,
     )
 
 
@@ -219,21 +219,21 @@ def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -
     removing = old.removing if record.removing_replicas is None else tuple(record.removing_replicas)
     original = old.original if old.adding or old.removing else old.replicas
     partition = PartitionImage(
-        record.leader if led else old.leader,
-        old.leader_epoch + led,
-        old.partition_epoch + 1,
-        old.replicas if record.replicas is None else tuple(record.replicas),
-        old.isr if record.isr is None else tuple(record.isr),
-        old.directories if record.directories is None else tuple(record.directories),
-        adding,
-        removing,
-        old.eligible if record.eligible_leader_replicas is None else tuple(record.eligible_leader_replicas),
-        old.last_known_eligible if record.last_known_elr is None else tuple(record.last_known_elr),
-        old.recovery_state
+        leader=record.leader if led else old.leader,
+        leader_epoch=old.leader_epoch + led,
+        partition_epoch=old.partition_epoch + 1,
+        replicas=old.replicas if record.replicas is None else tuple(record.replicas),
+        isr=old.isr if record.isr is None else tuple(record.isr),
+        directories=old.directories if record.directories is None else tuple(record.directories),
+        adding=adding,
+        removing=removing,
+        eligible=old.eligible if record.eligible_leader_replicas is None else tuple(record.eligible_leader_replicas),
+        last_known_eligible=old.last_known_eligible if record.last_known_elr is None else tuple(record.last_known_elr),
+        recovery_state=old.recovery_state
         if record.leader_recovery_state == _NO_RECOVERY_STATE_CHANGE
         else record.leader_recovery_state,
-        original if adding or removing else (),
-        old.last_move,
+        original=original if adding or removing else (),
+        last_move=old.last_move,
     )
     return _with_move(partition, record)
 

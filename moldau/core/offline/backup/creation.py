@@ -279,17 +279,17 @@ def _write(
                 tiered.add(piece.name.partition("/")[0].rpartition("-")[0])
     cluster_id, node_id = _identity(parts[0][0])
     manifest = BackupManifest(
-        1,
-        __version__,
-        cluster_id,
-        node_id,
-        time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(taken)),
-        running,
-        len(partitions),
-        size,
-        folders,
-        unaligned,
-        tuple(sorted(tiered)),
+        format=1,
+        version=__version__,
+        cluster_id=cluster_id,
+        node_id=node_id,
+        taken=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(taken)),
+        running=running,
+        partitions=len(partitions),
+        bytes=size,
+        directories=folders,
+        unaligned_nodes=unaligned,
+        tiered_topics=tuple(sorted(tiered)),
     )
     target.finish(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
     return manifest

@@ -56,7 +56,9 @@ def read_log(files: Files, path: str, static_voters: tuple[Voter, ...]) -> Store
         epoch = quorum_state.decode(files.read_file(state)).epoch if files.exists(state) else 0
     except CorruptData as error:
         raise StorageError(f"{directory} is damaged: {error}. Use another node's metadata log") from error
-    return StoredLog(path, meta, image, reader.end, max(epoch, reader.end.epoch), reader.history.latest, damage)
+    return StoredLog(
+        path, meta, image, reader.end, epoch=max(epoch, reader.end.epoch), voters=reader.history.latest, damage=damage
+    )
 
 
 class _LogReader:

@@ -107,7 +107,7 @@ class Catalog:
 
     def _topic(self, name: str, topic_id: str) -> StoredTopic:
         """Load the manifests of a topic's partitions, and note which are missing or damaged."""
-        topic = StoredTopic(name, topic_id, {}, {})
+        topic = StoredTopic(name, topic_id, manifests={}, problems={})
         folders = self.bucket.store.folders(f"{TOPICS}/{name}/{topic_id}")
         partitions_max = len(folders) + MISSING_PARTITIONS_MAX
         present = sorted(int(folder) for folder in folders if folder.isdecimal() and int(folder) < partitions_max)

@@ -55,7 +55,7 @@ class AuditTopic:
         elif topic.partitions[0].leader == services.config.node_id:
             finish(ErrorCode.LEADER_NOT_AVAILABLE)
         else:
-            produce_at_leader(services.replicas.peers, PURPOSE, topic, 0, batch, finish)
+            produce_at_leader(services.replicas.peers, PURPOSE, topic, index=0, batch=batch, finish=finish)
 
     def _create(self) -> None:
         """Start creating the topic. A log of accesses is limited by size as the files are, and not to seven days."""

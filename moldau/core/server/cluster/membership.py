@@ -80,12 +80,12 @@ class ClusterMembership:
         self.services: BrokerServices | None = None  # for the controller listeners
         self.lifecycle = BrokerLifecycleManager(
             configs.broker.node_id,
-            self.channel("heartbeat"),
-            self._later,
-            lambda: controller.image.offset,
-            configs.cluster.heartbeat_interval_ms,
-            self._is_alone,
-            env.clock.monotonic_ms,
+            channel=self.channel("heartbeat"),
+            later=self._later,
+            metadata_offset=lambda: controller.image.offset,
+            interval_ms=configs.cluster.heartbeat_interval_ms,
+            alone=self._is_alone,
+            now_ms=env.clock.monotonic_ms,
         )
         self.lifecycle.on_epoch = self._registered
         self.lifecycle.hint = lambda: _registration_hint(controller.image, has_remote=configs.remote.enabled)
@@ -275,12 +275,17 @@ class ClusterMembership:
         remote = REMOTE_STORAGE if self._configs.remote.enabled else {}
         return LocalRegistration(
             config.node_id,
-            self._env.random(16),
-            tuple(endpoints),
-            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS, **MIRRORS, **remote},
-            directories.online_ids,
-            config.broker_rack or None,
-            directories.cordon(config.cordoned_log_dirs),
+            incarnation_id=self._env.random(16),
+            endpoints=tuple(endpoints),
+            features={
+                **node_features(has_authorizer=bool(config.authorizer_class_name)),
+                **LOG_ENDS,
+                **MIRRORS,
+                **remote,
+            },
+            directories=directories.online_ids,
+            rack=config.broker_rack or None,
+            cordoned=directories.cordon(config.cordoned_log_dirs),
         )
 
     async def register_broker(self, directories: LogManager) -> None:

@@ -101,12 +101,12 @@ class RequestHandling:
             controller_table=member.table,
         )
         self.tenant_limits = services.tenant_limits = TenantLimiter(
-            configs.tenant_limits,
-            env.clock,
-            lambda: controller.image,
-            HoldingsMeter(replicas, groups, transactions),
-            (config.node_id, os.urandom(8).hex()),
-            replicas.peers.send if replicas.peers is not None and BROKER in config.process_roles else None,
+            config=configs.tenant_limits,
+            _clock=env.clock,
+            _image=lambda: controller.image,
+            _meter=HoldingsMeter(replicas, groups, transactions),
+            identity=(config.node_id, os.urandom(8).hex()),
+            send=replicas.peers.send if replicas.peers is not None and BROKER in config.process_roles else None,
         )
         member.lifecycle.loads = services.load.take
         controller.on_limit_reached = self.tenant_limits.rejected

@@ -117,7 +117,18 @@ def declare(
         if unknown := explicit.keys() - by_path.keys():
             raise InvariantBroken(f"{cls.__name__} has no field {', '.join(sorted(unknown))}")
         kinds.append(by_path)
-    _add(ApiMapping(api, False, kinds[0], kinds[1], tuple(undeclared), outside, inside, tune))
+    _add(
+        ApiMapping(
+            api,
+            rejected=False,
+            request=kinds[0],
+            response=kinds[1],
+            undeclared=tuple(undeclared),
+            outside=outside,
+            inside=inside,
+            tune=tune,
+        )
+    )
 
 
 def reject(*messages: type[Any]) -> None:

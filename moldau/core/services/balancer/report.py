@@ -168,4 +168,14 @@ def _planned(move: PartitionMove) -> MoveStatus:
     """Describe a planned move for the status report."""
     size = move.copied_bytes
     goal = goal_name(move.goal)
-    return MoveStatus(move.topic, move.partition, move.before, move.after, "planned", goal, move.reason, size, size)
+    return MoveStatus(
+        move.topic,
+        move.partition,
+        move.before,
+        move.after,
+        state="planned",
+        goal=goal,
+        reason=move.reason,
+        bytes=size,
+        bytes_left=size,
+    )

@@ -131,7 +131,17 @@ class Survey:
                 avoided = tuple(id for id, at_ms in move.departures if self.wall_ms < at_ms + self.config.cooldown_ms)
                 mobility = Mobility.COUNTS if avoided else Mobility.LOAD
         raised = factor if factor > len(replicas) and not is_fixed else 0
-        return Partition(topic, index, replicas, 0, move.traffic if move else 0, mobility, raised, hosts, avoided)
+        return Partition(
+            topic,
+            index,
+            replicas,
+            size=0,
+            traffic=move.traffic if move else 0,
+            mobility=mobility,
+            factor=raised,
+            hosts=hosts,
+            avoided=avoided,
+        )
 
     def _gone(self, brokers: Iterable[int]) -> list[int]:
         return [id for id in brokers if self.states.get(id, BrokerState.GONE) is BrokerState.GONE]

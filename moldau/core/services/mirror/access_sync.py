@@ -130,12 +130,12 @@ class AclCopier:
                 AclBinding(*pattern, acl.principal, acl.host, acl.operation, acl.permission_type) for acl in row.acls
             ]
         sync = AclSync(
-            controller.latest,
-            source.name,
-            source.config,
-            tenants.unrelated(controller.latest, source.config),
-            self.consumed,
-            [topic.name for topic in metadata.topics if topic.name],
+            image=controller.latest,
+            mirror=source.name,
+            config=source.config,
+            unrelated=tenants.unrelated(controller.latest, source.config),
+            consumed=self.consumed,
+            source_topics=[topic.name for topic in metadata.topics if topic.name],
         )
         is_missing = partial(tenants.is_missing, controller.latest)
         for records in sync.steps(acls, is_missing, allows_everyone=self.node.allow_everyone_without_acl):

@@ -226,17 +226,24 @@ class MetadataSync:
         original = SourceTopic(
             configs.resource_name,
             copy_id,
-            tuple(partition.leader_epoch for partition in topic.partitions),
-            min(len(partition.replica_nodes) for partition in topic.partitions),
-            {row.name: row.value or "" for row in rows if row.config_source == ConfigSource.TOPIC},
-            {row.name: row.value or "" for row in rows},
-            are_hidden(configs),
+            leader_epochs=tuple(partition.leader_epoch for partition in topic.partitions),
+            replication_factor=min(len(partition.replica_nodes) for partition in topic.partitions),
+            overrides={row.name: row.value or "" for row in rows if row.config_source == ConfigSource.TOPIC},
+            effective={row.name: row.value or "" for row in rows},
+            hides_configs=are_hidden(configs),
         )
         env = self._env
         source = self._source
         controller = self._controller
         defaults = controller.settings.defaults
-        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
+        sync = TopicSync(
+            mirror=source.name,
+            config=source.config,
+            source=original,
+            defaults=defaults,
+            random=env.random,
+            wall_ms=env.clock.wall_ms(),
+        )
         for step in (sync.delete_replaced, sync.create_or_adopt, sync.add_partitions, sync.update_configs):
             outcome = step(controller.latest, controller.topic_policy())
             if isinstance(outcome, MirrorProblem):

@@ -209,7 +209,9 @@ class RecordCopier:
             reader = FetchingBroker(CONSUMER, lambda: CONSUMER, self._env.clock.monotonic_ms)
             send = partial(self._send, leader)
             config = self._env.configs.replication
-            self._fetchers[leader] = ReplicaFetcher(leader, send, reader, config, lambda _: None, self._throttle)
+            self._fetchers[leader] = ReplicaFetcher(
+                leader, send, reader, config, throttle_of=lambda _: None, limit=self._throttle
+            )
             self._fetchers[leader].peer = f"source broker {leader} of mirror {self._source.name}"
         self._fetchers[leader].add(mirrored)
         return True

@@ -48,13 +48,15 @@ class RemoteLogManager:
         self._replicas = replicas
         self._runner = env.remote_jobs(config)
         self.ownership = Ownership(
-            controller, self._runner.run, env.files, env.clock, directories.metadata.path, config.location
+            controller, self._runner.run, env.files, env.clock, directory=directories.metadata.path, url=config.location
         )
         self.purge = TopicPurge(controller, self._runner.run, self.ownership, env.clock)
         home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
         if config.cache_directory:  # The cache empties its folder, so each node needs a separate one.
             home = f"{config.cache_directory}/{REMOTE_CACHE_DIRECTORY}-{replicas.node_id}"
-        self.cache = ChunkCache(env.files, env.clock, self._runner.run, env.worker("remote-cache"), home, config)
+        self.cache = ChunkCache(
+            env.files, env.clock, self._runner.run, worker=env.worker("remote-cache"), directory=home, config=config
+        )
         self.context = TaskContext(
             config,
             env.clock,
@@ -62,11 +64,11 @@ class RemoteLogManager:
             self._runner.run,
             self.cache,
             replicas,
-            lambda: self.ownership.writer,
-            lambda: self.ownership.url_problem,
-            self._describe,
-            self._start_rounds,
-            env.configs.transactions.timeout_max_ms,
+            writer=lambda: self.ownership.writer,
+            url_problem=lambda: self.ownership.url_problem,
+            describe=self._describe,
+            on_loaded=self._start_rounds,
+            transaction_timeout_max_ms=env.configs.transactions.timeout_max_ms,
         )
         self.tasks: dict[tuple[bytes, int], PartitionTask] = {}
         self._image = MetadataImage()

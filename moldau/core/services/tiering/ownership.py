@@ -91,7 +91,14 @@ class Ownership:
         takeover = _takeover(image)
         is_restored = takeover in (self._restored_at, image.config(*RESTORED).get(TAKEOVER))
         started_ms = self._clock.wall_ms() - (self._clock.monotonic_ms() - self._started_ms)
-        return Writer(image.cluster_id, takeover, is_restored, _has_seen_claim(image), _stamps(image), started_ms)
+        return Writer(
+            image.cluster_id,
+            takeover,
+            is_restored,
+            has_seen_claim=_has_seen_claim(image),
+            stamps=_stamps(image),
+            started_ms=started_ms,
+        )
 
     @property
     def has_other_url(self) -> bool:

@@ -220,7 +220,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         store.parts.require_open()
         try:
             async with opened_sibling(store.parts.log, PROCESSES_SUFFIX, create=False) as log:
-                steps = ProcessSteps(self.name, self, store.parts, log, CommandSender(store, {}), _now)
+                steps = ProcessSteps(self.name, self, store.parts, log, sender=CommandSender(store, {}), clock=_now)
                 return await steps.load(text_of(id, "id"))
         except NotFound:
             return None

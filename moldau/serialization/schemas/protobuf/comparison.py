@@ -55,7 +55,7 @@ class _ProtobufComparison:
             written = repr(excerpt(before))
             read = repr(excerpt(package))
             why = f"the package is {written} in the data and {read} in this schema; keep the package"
-            yield SchemaDifference("PACKAGE_CHANGED", "#/", why, "", written, read)
+            yield SchemaDifference(kind="PACKAGE_CHANGED", path="#/", why=why, field="", written=written, read=read)
         theirs, ours = (messages({"": side.file}) for side in (self._writer, self._reader))
         by_short_name = {self._short(name, 0): name for name in ours}
         self._waiting = []
@@ -111,7 +111,7 @@ class _ProtobufComparison:
         if _WIRE.get(kind, kind) != _WIRE.get(old_kind, old_kind) and (kind, old_kind) != ("bytes", "string"):
             change = "FIELD_KIND_CHANGED" if {"message", "group"} & {kind, old_kind} else "FIELD_SCALAR_KIND_CHANGED"
             why = f"{name} is {old_kind} in the data and {kind} in this schema; give the new field a number of its own"
-            yield _difference(change, message, field, why, old_kind, kind)
+            yield _difference(kind=change, message=message, field=field, why=why, written=old_kind, read=kind)
         elif kind in ("message", "group"):
             yield from self._named(field, before, message)
         elif kind not in ("string", "bytes") and _is_repeated(field) != _is_repeated(before):
@@ -134,13 +134,27 @@ class _ProtobufComparison:
                 f"{excerpt(field.name)} is {excerpt(old)} in the data and {excerpt(new)} in this schema; "
                 "give the new field a number of its own"
             )
-            yield _difference("FIELD_NAMED_TYPE_CHANGED", message, field, why, excerpt(old), excerpt(new))
+            yield _difference(
+                kind="FIELD_NAMED_TYPE_CHANGED",
+                message=message,
+                field=field,
+                why=why,
+                written=excerpt(old),
+                read=excerpt(new),
+            )
         else:
             self._waiting.append((field.type_name, before.type_name))
 
 
 def _difference(kind: str, message: str, field: Any, why: str, written: str = "", read: str = "") -> SchemaDifference:
-    return SchemaDifference(kind, f"#/{message}/{field.number}", why, f"{message}.{excerpt(field.name)}", written, read)
+    return SchemaDifference(
+        kind,
+        path=f"#/{message}/{field.number}",
+        why=why,
+        field=f"{message}.{excerpt(field.name)}",
+        written=written,
+        read=read,
+    )
 
 
 def _is_repeated(field: Any) -> bool:

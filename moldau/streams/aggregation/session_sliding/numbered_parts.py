@@ -64,7 +64,7 @@ class NumberedParts:
     """
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout) -> None:
-        group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, None, 0)
+        group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, window=None, grace_ms=0)
         self._aggregator = aggregator = Aggregator(replace(what, group=group), layout, exact_sums=False)
         schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
         self.names = list(schema)

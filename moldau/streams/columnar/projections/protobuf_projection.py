@@ -66,7 +66,7 @@ class ProtobufProjection:
         self._members: list[_Member] = []
         self._stored: set[Path] = set()
         self._oneofs: list[list[Path]] = []
-        self._add_class(message, reader, (), "")
+        self._add_class(message, reader, outer=(), prefix="")
         self._plan = ProtobufPlan(message, self._stored)
         self._rules = np.array(self._plan.rules, np.int64)
         _expect(self._stored <= self._plan.slots.keys())

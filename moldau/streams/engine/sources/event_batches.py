@@ -123,7 +123,15 @@ def _events(matches: Matches, at: Numbers, table: str, operations: bytes) -> Eve
             within = within if within.all() else np.where(within, within, matches.integers(*path))
     order = (np.maximum(time, 0), within)
     is_valid = is_valid & (within >= 0)
-    return EventColumns(at[matches.at], is_valid, nulls(len(is_valid)), table, np.maximum(changed, 0), order, is_read)
+    return EventColumns(
+        at=at[matches.at],
+        is_valid=is_valid,
+        rows=nulls(len(is_valid)),
+        table=table,
+        time_ms=np.maximum(changed, 0),
+        order=order,
+        is_read=is_read,
+    )
 
 
 def _with_rows(

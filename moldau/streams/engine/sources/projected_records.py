@@ -30,7 +30,7 @@ def project(
     """Read the needed columns, and use `decoder` for unusual values. Return None if all values need the decoder."""
     has_nulls = values.sizes.min() < 0
     if not has_nulls and (columns := projection.read(values)) is not None:
-        return ProjectedRecords(columns, None, [], {})
+        return ProjectedRecords(columns, kept=None, nulls=[], errors={})
     nulls = np.flatnonzero(values.sizes < 0).tolist()
     indexes = np.flatnonzero(values.sizes >= 0)
     if len(indexes) < ROWS_MIN:

@@ -138,12 +138,12 @@ class StageBuilder:
         engine = self._engine
         stage = OperatorStage(
             plan,
-            self._table_flow(plan),
-            [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)],
-            partial(self.changelog, plan.changelog),
-            partial(engine.join_tables.source_ends, plan.awaited_topics),
-            engine.handover,
-            engine.memory,
+            flow=self._table_flow(plan),
+            policies=[self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)],
+            changelog=partial(self.changelog, plan.changelog),
+            source_ends=partial(engine.join_tables.source_ends, plan.awaited_topics),
+            handover=engine.handover,
+            memory=engine.memory,
         )
         stage.total_partition = self._total_partition(plan)
         stage.combines_null_keys = not self._plan.sent

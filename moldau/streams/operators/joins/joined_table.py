@@ -128,7 +128,7 @@ class JoinedTable(StoredTable):
         rows = frame[VALUE]
         size = frame.height
         if not self._node.on:
-            keys = constant_column("", b"", pl.Binary, size)
+            keys = constant_column(name="", value=b"", dtype=pl.Binary, count=size)
         elif sender.input == LEFT:
             keys = self._foreign_keys(frame)
         else:

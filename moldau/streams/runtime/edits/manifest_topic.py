@@ -175,7 +175,7 @@ def append_records(
 ) -> int:
     """Write keys and values to a topic with one partition, which is created if necessary. Return the first offset."""
     if not cluster.has_topic(topic):
-        cluster.create_unless_exists(topic, 1, -1, configs)
+        cluster.create_unless_exists(topic, partitions=1, replication_factor=-1, configs=configs)
         cluster.new_topics([topic])
     reports: list[tuple[KafkaError | None, int | None]] = []
     producer = connection.producer({"acks": "all", "linger.ms": 0, "compression.type": "lz4"})

@@ -43,7 +43,18 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
     window, since, until = (
         _time(given[name], name) if name in given else None for name in ("window", "since", "until")
     )
-    return RowQuery(key, start, stop, window, since, until, given.get("by", ""), int(first), order == "asc", compare)
+    return RowQuery(
+        key,
+        start,
+        stop,
+        window,
+        since,
+        until,
+        by=given.get("by", ""),
+        first=int(first),
+        ascending=order == "asc",
+        compare=compare,
+    )
 
 
 def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:

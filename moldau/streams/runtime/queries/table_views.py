@@ -140,7 +140,19 @@ class TableView:
             [{'customer': 'bob', 'cents': 900}]
         """
         low, high = (() if key is None else key if isinstance(key, tuple) else (key,) for key in (start, stop))
-        return self._returned(RowQuery((), low, high, window, since, until, by, first, ascending))
+        return self._returned(
+            RowQuery(
+                key=(),
+                start=low,
+                stop=high,
+                window=window,
+                since=since,
+                until=until,
+                by=by,
+                first=first,
+                ascending=ascending,
+            )
+        )
 
     def select(self, query: RowQuery) -> list[Row]:
         """Return the rows that a query selects.

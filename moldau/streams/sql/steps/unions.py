@@ -36,13 +36,13 @@ def build_union(node: Union, needed: set[str], translation: Translation) -> Rela
     ]
     first, *others = (side.stream for side in sides)
     return Relation(
-        first.merge(*others, name=translation.step_name("union"), ordered=False),
-        max(side.changes for side in sides),
-        tuple(key) or None,
-        _shared([side.times for side in sides]),
-        _shared([side.windows for side in sides]),
-        max(side.grace for side in sides),
-        any(side.grows for side in sides),
+        stream=first.merge(*others, name=translation.step_name("union"), ordered=False),
+        changes=max(side.changes for side in sides),
+        key=tuple(key) or None,
+        times=_shared([side.times for side in sides]),
+        windows=_shared([side.windows for side in sides]),
+        grace=max(side.grace for side in sides),
+        grows=any(side.grows for side in sides),
     )
 
 

@@ -140,7 +140,16 @@ class Scalars:
         signature = list(map(str, [*parameters.values(), kind]))
         signature += [hint for name in called for hint in parameter_types(name, self._functions[name])]
         functions = [self._functions[name] for name in called]
-        function = DuckDbFunction(self.connection, value, parameters, kind, text, signature, self.time_zone, functions)
+        function = DuckDbFunction(
+            self.connection,
+            value,
+            parameters,
+            result=kind,
+            sql=text,
+            signature=signature,
+            time_zone=self.time_zone,
+            python_functions=functions,
+        )
         # Stored state is checked against this text. Include the time zone, so that the check notices a change of zone.
         text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"
         return ColumnFunctionExpr("sql", tuple(map(col, parameters)), function, carrier, text, function.find_failures)

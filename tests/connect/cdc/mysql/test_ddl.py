@@ -103,7 +103,7 @@ def test_the_first_stored_format_opens() -> None:
         '"dropped":["a"]}],[["shop","old"],{"is_exact":false,"is_gone":true}]],"ahead_until":[3,400]}'
     )
     known = KnownTables({"moldau_definitions": stored}, 1000)
-    columns = {"id": ColumnType("int", False), "p": ColumnType("decimal", True, 8, 2)}
+    columns = {"id": ColumnType("int", False), "p": ColumnType("decimal", nullable=True, size=8, scale=2)}
     assert known.get(ITEMS) == KnownTable(columns, ("id",), dropped=("a",))
     assert (known.existing, known.ahead_until) == ([ITEMS], (3, 400))
 

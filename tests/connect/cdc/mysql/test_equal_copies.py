@@ -27,7 +27,17 @@ def test_a_snapshot_that_is_interrupted_again_and_again_ends_in_an_equal_copy(ri
     rig.run()
     copy = Target(f"jdbc:sqlite:{tmp_path / 'copy.db'}")
     group = MemoryGroup(
-        SinkRecord(r.topic, 0, offset, r.key, r.value, -1, r.headers, r.value_schema, r.key_schema)
+        SinkRecord(
+            r.topic,
+            partition=0,
+            offset=offset,
+            key=r.key,
+            value=r.value,
+            timestamp=-1,
+            headers=r.headers,
+            value_schema=r.value_schema,
+            key_schema=r.key_schema,
+        )
         for offset, r in enumerate(rig.records)
     )
     group.run(DebeziumSqlSink("copy", {"connection.url": copy.url, **APPLY}), batch=100)

@@ -46,7 +46,7 @@ def test_an_unsupported_setting_is_rejected_by_name(name: str) -> None:
 
 def test_stored_offsets_are_parsed_and_validated() -> None:
     ours = {"file": "binlog.000002", "pos": 339, "gtids": "0-1-7", "event": 9, "row": 0, "moldau_server_id": 1}
-    assert stored_place(ours) == Place("binlog.000002", 339, "0-1-7", 9, 0, 1)
+    assert stored_place(ours) == Place(file="binlog.000002", pos=339, gtids="0-1-7", event=9, row=0, server_id=1)
     assert stored_place(ours).position == ours
     assert stored_place({"file": "b.1", "pos": 4, "gtids": "0-2-9,0-1-5,1-1-2"}).gtids == "1-1-2,0-2-9"
     with pytest.raises(ConfigError, match="reset the connector's offsets"):

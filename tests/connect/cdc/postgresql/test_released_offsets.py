@@ -51,7 +51,7 @@ def test_a_transaction_of_0_3_continues_after_its_last_change():
 def test_the_offset_of_0_4_names_its_server_and_its_last_transaction():
     """Release 0.4 wrote them in `moldau_log`."""
     place, _ = from_position(OFFSET)
-    other_server = ServerLog("1", 0, False, [])
+    other_server = ServerLog("1", end=0, is_standby=False, timelines=[])
     assert History(None, None, connector())._stored_evidence(place, OFFSET, other_server) == Evidence(
         system="7725254496078914034",
         publication="dbz_publication",

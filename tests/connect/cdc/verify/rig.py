@@ -110,7 +110,17 @@ class Pair:
             sink.open([TopicPartition(topic, 0) for topic in {record.topic for record in records}])
             sink.put(
                 [
-                    SinkRecord(r.topic, 0, offset, r.key, r.value, 0, r.headers, r.value_schema, r.key_schema)
+                    SinkRecord(
+                        r.topic,
+                        partition=0,
+                        offset=offset,
+                        key=r.key,
+                        value=r.value,
+                        timestamp=0,
+                        headers=r.headers,
+                        value_schema=r.value_schema,
+                        key_schema=r.key_schema,
+                    )
                     for offset, r in enumerate(records)
                 ]
             )

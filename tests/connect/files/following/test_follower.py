@@ -74,7 +74,7 @@ class MemoryFiles:
         if path in self.names:
             return self._stat(self.names[path])
         if any(name.startswith(path + "/") for name in self.names):
-            return FileStat(1, 1, 0, 0, "directory")
+            return FileStat(device=1, inode=1, size=0, modified_ns=0, kind="directory")
         raise OSError(errno.ENOENT, "No such file or directory")
 
     def open(self, path: str) -> int:
@@ -529,7 +529,7 @@ def test_a_file_that_may_not_be_read_is_left_out(monkeypatch: pytest.MonkeyPatch
 
 def test_most_generations_of_a_family_are_forgotten_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follow, "MAX_GENERATIONS", 3)
-    positions = {f"1-{n}-0-0": FilePosition(LOG, 0, 1, 0, n) for n in range(5)}
+    positions = {f"1-{n}-0-0": FilePosition(LOG, start=0, end=1, check=0, seen_ms=n) for n in range(5)}
     follower = follower_of(MemoryFiles(), [], [], positions)
     assert follower.generations.take_forgotten(()) == [(LOG, "1-0-0-0"), (LOG, "1-1-0-0")]
 

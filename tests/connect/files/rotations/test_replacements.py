@@ -33,7 +33,7 @@ class Followed:
         self._patterns = [f"{folder}/{pattern}"]
         self._positions: dict[str, FilePosition] = {}
         self._now_ms = 0
-        self.follower = follower_of(OsLogFiles(), [], [], {}, patterns=self._patterns)
+        self.follower = follower_of(OsLogFiles(), named=[], folders=[], positions={}, patterns=self._patterns)
         assert self.read() == LINES[:100]
 
     def read(self, after_ms: int = 100) -> list[str]:

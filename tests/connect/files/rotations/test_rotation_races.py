@@ -94,7 +94,9 @@ def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_pat
     log = RotatedLog(folder / "app.log", rng, olddir)
     rate = 0.0
     files = interrupted_files(lambda *_: log.advance(rng.choice([1, 1, 2, 5, 10]) if rng.random() < rate else 0))
-    follower = follower_of(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*', '**/*'])}"])
+    follower = follower_of(
+        files, named=[], folders=[], positions={}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*', '**/*'])}"]
+    )
     log.write()
     lines = drain(follower, {}, log.now_ms)
     rate = rng.choice([0.02, 0.1, 0.3])

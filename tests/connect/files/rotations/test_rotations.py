@@ -62,7 +62,9 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
             os.utime(path, (now_s, now_s))
 
     write(1)
-    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[pattern], open_files_max=most_files)
+    follower = follower_of(
+        OsLogFiles(), named=[], folders=[], positions={}, patterns=[pattern], open_files_max=most_files
+    )
     found = drain(follower, positions, 1500)
     for step in range(1, 16):
         now_s = 100 * step
@@ -229,7 +231,7 @@ def test_a_file_without_a_whole_line_is_continued_in_its_rotated_copy(
         (tmp_path / "new").rename(folder / name)
 
     deliver("app.log", content, 1)
-    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[f"{folder}/{pattern}"])
+    follower = follower_of(OsLogFiles(), named=[], folders=[], positions={}, patterns=[f"{folder}/{pattern}"])
     assert drain(follower, {}, 10_000) == []
     deliver("app.log", "the new\n", 3)
     assert drain(follower, {}, 11_000) == ["the new"]
@@ -278,7 +280,7 @@ def test_a_copy_beside_its_finished_gzip_file_is_read_once(tmp_path: Path, patte
     log = tmp_path / "app.log"
     first = "the first line of the program that is followed"
     log.write_text(f"{first}\n")
-    follower = follower_of(OsLogFiles(), [], [], {}, patterns=[f"{tmp_path}/{pattern}"])
+    follower = follower_of(OsLogFiles(), named=[], folders=[], positions={}, patterns=[f"{tmp_path}/{pattern}"])
     lines = drain(follower, {}, 1000)
     content = f"{first}\nsecond\n".encode()
     (tmp_path / "app.log.1").write_bytes(content)

@@ -39,7 +39,14 @@ def random_setup(rng: random.Random) -> Setup:
     content = "unique" if mode == "copy" else rng.choice(["unique", "banner", "same", "longer"])
     pattern = rng.choice(["logs/*.log", "logs/*.log*", "**/*", "**/*"])
     olddir = rng.choice([".", ".", "old", "../old", *(["../archive/of/app"] if pattern == "**/*" else [])])
-    return Setup(mode, rng.choice(["none", "compress", "delay"]), content, pattern, olddir, rng.random() < 0.3)
+    return Setup(
+        mode,
+        compression=rng.choice(["none", "compress", "delay"]),
+        content=content,
+        pattern=pattern,
+        olddir=olddir,
+        dateext=rng.random() < 0.3,
+    )
 
 
 class World:

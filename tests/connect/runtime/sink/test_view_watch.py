@@ -11,7 +11,9 @@ from moldau.connect.transforms.chain import Chain
 
 
 def declared(**columns):
-    return {"v": ViewDeclaration("shop", "v", "v", "", ViewKind.UPDATING, columns)}
+    return {
+        "v": ViewDeclaration(program="shop", name="v", topic="v", topic_id="", kind=ViewKind.UPDATING, columns=columns)
+    }
 
 
 def test_a_view_is_read_when_it_appears_before_its_first_batch_and_after_an_edit():

@@ -98,8 +98,22 @@ def random_events(chance: random.Random, form: str, count: int) -> Iterator[Even
             fields |= chance.choice([{"a": -1}, {"note": "\0"}])
         source = {"lsn": number, "sequence": chance.choice([None, "[1]", "[2]", "ä" * 70])}
         if chance.random() < 0.02:
-            yield Event(topic, key, "d", fields, source, [("__debezium.newkey", b'{"id":%d}' % (key + 30))])
-            yield Event(topic, key + 30, "c", fields, source, [("__debezium.oldkey", b'{"id":%d}' % key)])
+            yield Event(
+                topic,
+                key,
+                operation="d",
+                fields=fields,
+                source=source,
+                headers=[("__debezium.newkey", b'{"id":%d}' % (key + 30))],
+            )
+            yield Event(
+                topic,
+                key=key + 30,
+                operation="c",
+                fields=fields,
+                source=source,
+                headers=[("__debezium.oldkey", b'{"id":%d}' % key)],
+            )
             continue
         operation = chance.choice([*"rcuuuud", None])
         yield Event(topic, key, operation, fields, source, [("traceparent", b"%d" % number)])

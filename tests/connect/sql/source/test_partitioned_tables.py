@@ -25,7 +25,16 @@ def test_a_partition_is_read_only_without_its_parent_or_by_name(
         "CREATE TABLE t_low PARTITION OF t FOR VALUES FROM (0) TO (9) PARTITION BY LIST (id);"
         "CREATE TABLE t_1 PARTITION OF t_low FOR VALUES IN (1)"
     )
-    selection = TableSelection(whitelist, [], [], patterns(exclude), None, None, ["TABLE"], ignores_case=False)
+    selection = TableSelection(
+        whitelist,
+        blacklist=[],
+        include=[],
+        exclude=patterns(exclude),
+        schema_pattern=None,
+        catalog_pattern=None,
+        types=["TABLE"],
+        ignores_case=False,
+    )
     database = connect(parse_address(postgresql.url, None, None), writes=False)
     try:
         with database.transaction():

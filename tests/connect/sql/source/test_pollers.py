@@ -17,7 +17,7 @@ from moldau.connect.sql.postgresql import dialect as postgresql_module
 from moldau.connect.sql.source.pollers import PollerSettings, TablePoller, poller
 from tests.connect.sql.conftest import Target
 
-ASKED = PollerSettings("incrementing", None, (), (), rows=4, delay_ms=0, gap_ms=0, gaps=3)
+ASKED = PollerSettings("incrementing", counting=None, timestamps=(), key=(), rows=4, delay_ms=0, gap_ms=0, gaps=3)
 
 
 @pytest.fixture

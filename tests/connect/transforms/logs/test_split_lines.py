@@ -132,7 +132,9 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
     source.start(Positions())
     try:
         with connect(port) as connection:
-            connection.sendall(f"<14>1 - web app - - - {line_of('csv', 2000, 2000, 0, Random(1))}\n".encode())
+            connection.sendall(
+                f"<14>1 - web app - - - {line_of('csv', before=2000, secret=2000, after=0, random=Random(1))}\n".encode()
+            )
             batch = source.poll(PATIENCE_S)
     finally:
         source.stop()

@@ -19,7 +19,9 @@ def test_topics_are_made_and_listed(web: Web) -> None:
 
 
 def test_a_topic_with_an_offline_partition_has_no_record_count() -> None:
-    topic = TopicDescription("solo", "id", False, (PartitionInfo(0, 1, (1,), (1,)), PartitionInfo(1, -1, (2,), ())))
+    topic = TopicDescription(
+        "solo", "id", False, (PartitionInfo(0, 1, (1,), (1,)), PartitionInfo(id=1, leader=-1, replicas=(2,), isr=()))
+    )
     listing = TopicListing({"solo": topic}, {("solo", 0): 0}, {("solo", 0): 10}, None, frozenset())
     assert listing.records(topic) is None
 

@@ -41,7 +41,11 @@ def test_the_partition_is_kafkas(value: int, partition: int) -> None:
 
 
 def topic(name: str, topic_id: bytes, partitions: int = 1) -> TopicImage:
-    return TopicImage(name, topic_id, (PartitionImage(1, 0, 0, (1,), (1,)),) * partitions)
+    return TopicImage(
+        name,
+        topic_id,
+        (PartitionImage(leader=1, leader_epoch=0, partition_epoch=0, replicas=(1,), isr=(1,)),) * partitions,
+    )
 
 
 def image(*topics: TopicImage) -> MetadataImage:

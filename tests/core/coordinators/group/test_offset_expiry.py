@@ -169,7 +169,12 @@ def test_an_offset_is_copied_into_an_empty_group_and_expires_only_after_the_prom
     groups = Groups(offsets_retention_minutes=60, offsets_retention_check_interval_ms=CHECK, offsets_topic_partitions=1)
     mirrored = MetadataImage(configs={(ResourceType.TOPIC, "t"): {MIRROR: "old"}})
     groups.coordinator.on_image(mirrored, MetadataImage())
-    source = SourceOffsets(GROUP, {"t"}, [OffsetToCommit("t", bytes(16), 0, 7, -1, "")], 0)
+    source = SourceOffsets(
+        GROUP,
+        {"t"},
+        [OffsetToCommit(topic="t", topic_id=bytes(16), partition=0, offset=7, leader_epoch=-1, metadata="")],
+        0,
+    )
     [member] = groups.stable(1)
     assert groups.coordinator.copy(source) is OUTDATED
     groups.leave(member)
@@ -186,4 +191,6 @@ def test_an_offset_is_copied_into_an_empty_group_and_expires_only_after_the_prom
 
 def test_the_stored_mark_of_a_copied_offset() -> None:
     stored = bytes.fromhex("0004 0000000000000007 00000002 01 0000000000000009 01 904e 01 01")
-    assert parse_offset(stored) == OffsetAndMetadata(7, 2, "", 9, is_copied=True)
+    assert parse_offset(stored) == OffsetAndMetadata(
+        offset=7, leader_epoch=2, metadata="", committed_ms=9, is_copied=True
+    )

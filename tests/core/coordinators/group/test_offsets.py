@@ -13,7 +13,7 @@ KEY = OffsetKey("g", "t", 0)
 
 
 def value(offset: int) -> bytes:
-    return offset_value(OffsetAndMetadata(offset, -1, "", 100))
+    return offset_value(OffsetAndMetadata(offset, leader_epoch=-1, metadata="", committed_ms=100))
 
 
 def test_overwrite_works_only_while_the_offset_exists() -> None:

@@ -17,10 +17,14 @@ TOPIC_ID = bytes(range(16))
 def test_an_offset_record_has_the_bytes_of_kafka() -> None:
     key = records.offset_key(OffsetKey("g", "t", 3))
     assert key == b"\0\1" + b"\0\1g" + b"\0\1t" + b"\0\0\0\3"
-    value = records.offset_value(OffsetAndMetadata(5, 2, "m", 100, topic_id=TOPIC_ID))
+    value = records.offset_value(
+        OffsetAndMetadata(offset=5, leader_epoch=2, metadata="m", committed_ms=100, topic_id=TOPIC_ID)
+    )
     # version, offset, epoch, compact metadata, commit time, one tag: 0, 16 bytes
     assert value == b"\0\4" + (5).to_bytes(8) + (2).to_bytes(4) + b"\2m" + (100).to_bytes(8) + b"\1\0\x10" + TOPIC_ID
-    assert records.offset_value(OffsetAndMetadata(5, 2, "m", 100)).endswith(b"\0")  # no tag for no topic id
+    assert records.offset_value(OffsetAndMetadata(offset=5, leader_epoch=2, metadata="m", committed_ms=100)).endswith(
+        b"\0"
+    )  # no tag for no topic id
 
 
 def test_a_group_record_has_the_bytes_of_kafka() -> None:
@@ -42,9 +46,9 @@ def test_keys_round_trip_and_other_kinds_are_skipped() -> None:
 @pytest.mark.parametrize(
     "offset",
     [
-        OffsetAndMetadata(5, 2, "m", 100, topic_id=TOPIC_ID),
-        OffsetAndMetadata(-7, -1, "", 100),
-        OffsetAndMetadata(5, -1, "m", 100, 200),
+        OffsetAndMetadata(offset=5, leader_epoch=2, metadata="m", committed_ms=100, topic_id=TOPIC_ID),
+        OffsetAndMetadata(offset=-7, leader_epoch=-1, metadata="", committed_ms=100),
+        OffsetAndMetadata(offset=5, leader_epoch=-1, metadata="m", committed_ms=100, expires_ms=200),
     ],
 )
 def test_offsets_round_trip_through_their_records(offset: OffsetAndMetadata) -> None:
@@ -52,9 +56,13 @@ def test_offsets_round_trip_through_their_records(offset: OffsetAndMetadata) -> 
 
 
 def test_an_expiry_of_its_own_takes_the_version_that_has_one() -> None:
-    value = records.offset_value(OffsetAndMetadata(5, 2, "m", 100, 200, TOPIC_ID))
+    value = records.offset_value(
+        OffsetAndMetadata(offset=5, leader_epoch=2, metadata="m", committed_ms=100, expires_ms=200, topic_id=TOPIC_ID)
+    )
     assert value[:2] == b"\0\1"
-    assert records.parse_offset(value) == OffsetAndMetadata(5, -1, "m", 100, 200, ZERO_UUID)
+    assert records.parse_offset(value) == OffsetAndMetadata(
+        offset=5, leader_epoch=-1, metadata="m", committed_ms=100, expires_ms=200, topic_id=ZERO_UUID
+    )
 
 
 @pytest.mark.parametrize("version", range(5))

@@ -106,7 +106,7 @@ def test_an_uncommitted_offset_is_minus_one() -> None:
     assert fetched(groups, RequestedPartitions("t", ZERO_UUID, [0, 9])) == nothing
     groups.commit(5, metadata="m")
     [topic] = fetched(groups, RequestedPartitions("t", ZERO_UUID, [0, 9]))
-    assert topic.partitions == (FetchedOffset(0, 5, -1, "m"), FetchedOffset(9))
+    assert topic.partitions == (FetchedOffset(partition=0, offset=5, leader_epoch=-1, metadata="m"), FetchedOffset(9))
 
 
 def test_all_topics_are_those_with_offsets() -> None:
@@ -152,7 +152,9 @@ def test_deleted_topics_are_forgotten() -> None:
 
 def offset_record(offset: int, partition: int = 0) -> CoordinatorRecord:
     key = records.offset_key(OffsetKey(GROUP, "t", partition))
-    return CoordinatorRecord(key, records.offset_value(OffsetAndMetadata(offset, -1, "", 100)))
+    return CoordinatorRecord(
+        key, records.offset_value(OffsetAndMetadata(offset, leader_epoch=-1, metadata="", committed_ms=100))
+    )
 
 
 def transactional(record: CoordinatorRecord, producer_id: int) -> bytes:

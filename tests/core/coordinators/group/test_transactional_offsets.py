@@ -19,7 +19,9 @@ def commit(groups: Groups, offset: int, **more: Any) -> Any:
     ask = OffsetCommitParams(
         group_id="g",
         retention_ms=-1,
-        offsets=[OffsetToCommit("t", ZERO_UUID, 0, offset, -1, "")],
+        offsets=[
+            OffsetToCommit(topic="t", topic_id=ZERO_UUID, partition=0, offset=offset, leader_epoch=-1, metadata="")
+        ],
         knows_group_id_not_found=False,
         **fields,
     )

@@ -117,17 +117,20 @@ def test_the_fast_paths_equal_the_general_ones(seed):
 def test_the_end_of_a_session_releases_only_its_own_records():
     records = InFlightRecords(GroupSettings(), 0)
     log = [LogBatch(0, 0), LogBatch(1, 1)]
-    assert [acquire(records, log, Demand(member, 1, 1, False)) for member in "ab"] == [{0: 1}, {1: 1}]
+    assert [acquire(records, log, Demand(member, max_records=1, batch_size=1, is_strict=False)) for member in "ab"] == [
+        {0: 1},
+        {1: 1},
+    ]
     records.release_all("a", 0)
-    assert acquire(records, log, Demand("c", 9, 9, False)) == {0: 2}
-    assert acquire(records, log, Demand("d", 9, 9, False)) == {}
+    assert acquire(records, log, Demand("c", max_records=9, batch_size=9, is_strict=False)) == {0: 2}
+    assert acquire(records, log, Demand("d", max_records=9, batch_size=9, is_strict=False)) == {}
 
 
 def test_a_record_that_crashes_its_worker_fails_alone():
     records = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0)
     log = [LogBatch(0, 63)]
     accepted = []
-    while got := acquire(records, log, Demand("worker", 500, 500, False)):
+    while got := acquire(records, log, Demand("worker", max_records=500, batch_size=500, is_strict=False)):
         if 21 in got:
             records.release_all("worker", 0)
         else:
@@ -141,7 +144,7 @@ def test_a_record_that_crashes_its_worker_fails_alone():
 def test_the_backoff_doubles_up_to_its_maximum(cause):
     records = InFlightRecords(GroupSettings(share_retry_backoff_ms=100, share_retry_backoff_max_ms=500), 0)
     log = [LogBatch(0, 0)]
-    demand = Demand("a", 1, 1, False)
+    demand = Demand("a", max_records=1, batch_size=1, is_strict=False)
     now_ms = 0
     assert acquire(records, log, demand) == {0: 1}
     for delivery, backoff_ms in enumerate((100, 200, 400, 500), 1):
@@ -167,19 +170,19 @@ def test_the_backoff_doubles_up_to_its_maximum(cause):
 def test_how_far_a_group_reads_beyond_a_delayed_record(kinds, delivered):
     records = InFlightRecords(GroupSettings(share_retry_backoff_ms=100, share_partition_max_record_locks=20), 0)
     log = [LogBatch(offset, offset) for offset in range(200)]
-    while got := acquire(records, log, Demand("a", 1, 1, False)):
+    while got := acquire(records, log, Demand("a", max_records=1, batch_size=1, is_strict=False)):
         (offset,) = got
         kind = kinds[offset % len(kinds)] if offset else RELEASE
         assert records.acknowledge("a", [AcknowledgementBatch(offset, offset, [kind])], 0) is None
     assert (records.start_offset, records.end_offset) == (0, delivered)
     records.expire(100)
     assert records.last_wanted(500) <= 20
-    assert acquire(records, log, Demand("a", 1, 1, False)) == {0: 2}
+    assert acquire(records, log, Demand("a", max_records=1, batch_size=1, is_strict=False)) == {0: 2}
 
 
 def test_one_invalid_acknowledgement_rejects_all_of_the_partition():
     records = InFlightRecords(GroupSettings(), 0)
-    acquire(records, [LogBatch(0, 3)], Demand("a", 2, 2, True))
+    acquire(records, [LogBatch(0, 3)], Demand("a", max_records=2, batch_size=2, is_strict=True))
     assert records.acknowledge("a", [AcknowledgementBatch(0, 0, [ACCEPT]), AcknowledgementBatch(1, 2, [ACCEPT])], 0)
     assert (records.counts[ACQUIRED], records.take_changes()) == (2, [])
 

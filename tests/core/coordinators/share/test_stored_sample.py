@@ -56,7 +56,11 @@ def test_a_stored_snapshot_and_its_update_are_read():
     for stored in STATE.values():
         shard.replay(stored)
     ranges = [(6, 7, AVAILABLE, 1), (8, 9, ACKNOWLEDGED, 1)]
-    assert shard.states == {("g", TOPIC_ID, 2): ShareState(1, 3, 4, 6, 2, ranges, updates=1)}
+    assert shard.states == {
+        ("g", TOPIC_ID, 2): ShareState(
+            snapshot_epoch=1, state_epoch=3, leader_epoch=4, start_offset=6, complete_count=2, ranges=ranges, updates=1
+        )
+    }
 
 
 def test_the_stored_epoch_of_the_log_is_read():
@@ -71,7 +75,7 @@ def test_the_stored_epoch_of_the_log_is_read():
 @pytest.mark.parametrize(("topic", "records"), [("__consumer_offsets", GROUP), ("__share_group_state", STATE)])
 def test_the_dump_decodes_every_record(topic, records):
     def dump(key, value):
-        batch = RecordBatch(build_batch([Record(0, 1, key, value, ())]))
+        batch = RecordBatch(build_batch([Record(offset=0, timestamp=1, key=key, value=value, headers=())]))
         return decoder_for(f"/data/{topic}-0/0.log")(batch, *batch.records())
 
     for name, stored in records.items():

@@ -38,7 +38,7 @@ def test_a_transaction_completes_once_its_marker_is_written() -> None:
     following = value(asked.end("pay", me, commit=True, version=TV2))
     assert following == ProducerIdAndEpoch(1000, 1)
     assert not asked.is_open("pay", me, P)
-    assert rig.written == [(P, TxnMarker(1000, 1, True, 5, TV2))]
+    assert rig.written == [(P, TxnMarker(producer_id=1000, epoch=1, commit=True, coordinator_epoch=5, version=TV2))]
     assert value(asked.describe("pay")).state.shown == "PrepareCommit"
     assert (asked.counts()["PrepareCommit"], asked.pending_marker_count) == (1, 1)
     rig.write_markers()
@@ -111,7 +111,7 @@ def test_markers_of_a_prepared_transaction_are_sent_again_after_a_restart() -> N
     assert not rig.coordinator.is_open("pay", me, P)
     rig.coordinator.on_partition_led(0, rig.log)
     rig.write_markers()
-    assert rig.written == [(P, TxnMarker(1000, 0, False, 5, 1))] * 2
+    assert rig.written == [(P, TxnMarker(producer_id=1000, epoch=0, commit=False, coordinator_epoch=5, version=1))] * 2
     assert {name: known.state.shown for name, known in value(rig.coordinator.list_all()).items()} == {
         "pay": "CompleteAbort"
     }
@@ -123,7 +123,7 @@ def test_a_transaction_that_takes_too_long_is_aborted() -> None:
     value(rig.coordinator.add("pay", me, frozenset({P}), 1))
     rig.clock.advance(1000)
     rig.coordinator.tick(rig.clock.monotonic_ms())
-    assert rig.written == [(P, TxnMarker(1000, 1, False, 5, TV2))]
+    assert rig.written == [(P, TxnMarker(producer_id=1000, epoch=1, commit=False, coordinator_epoch=5, version=TV2))]
     assert value(rig.coordinator.end("pay", me, commit=True, version=1)) is ErrorCode.PRODUCER_FENCED
 
 

@@ -9,7 +9,7 @@ from moldau.core.coordinators.transaction.shard import PreparedTransaction
 from moldau.core.coordinators.transaction.state_machine import TopicPartition
 
 A, B = ("t", 0), ("t", 1)
-END = PreparedTransaction("pay", 7, 1, True, frozenset({A, B}))
+END = PreparedTransaction("pay", producer_id=7, epoch=1, commit=True, partitions=frozenset({A, B}))
 
 
 class Rig:
@@ -42,7 +42,9 @@ class Rig:
 def test_every_partition_gets_its_marker() -> None:
     rig = Rig()
     rig.markers.send(END)
-    assert [marker for _, marker, _ in rig.asked] == [TxnMarker(7, 1, True, 3)] * 2
+    assert [marker for _, marker, _ in rig.asked] == [
+        TxnMarker(producer_id=7, epoch=1, commit=True, coordinator_epoch=3)
+    ] * 2
     assert rig.done == []
     assert rig.answer(ErrorCode.NONE, ErrorCode.NONE) == [A, B]
     assert rig.done == [END]

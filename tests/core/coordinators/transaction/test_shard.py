@@ -125,7 +125,16 @@ def test_a_transaction_is_prepared_and_completes_after_its_markers(*, version: i
     assert following == ProducerIdAndEpoch(1001, 1 if version == TV2 else 0)
     assert rig.known().state is (TransactionState.PREPARE_COMMIT if commit else TransactionState.PREPARE_ABORT)
     assert rig.add(following) is ErrorCode.CONCURRENT_TRANSACTIONS
-    assert rig.write_markers() == [PreparedTransaction("pay", 1001, following.epoch, commit, P0, version)]
+    assert rig.write_markers() == [
+        PreparedTransaction(
+            transactional_id="pay",
+            producer_id=1001,
+            epoch=following.epoch,
+            commit=commit,
+            partitions=P0,
+            version=version,
+        )
+    ]
     assert rig.known().state is (TransactionState.COMPLETE_COMMIT if commit else TransactionState.COMPLETE_ABORT)
     assert rig.add(following, P1) is ErrorCode.NONE
     assert rig.write_markers() == []
@@ -147,7 +156,11 @@ def test_an_abort_in_the_last_epoch_takes_a_fresh_id() -> None:
     rig.wait(1000)
     assert rig.known().state is TransactionState.ONGOING, "nothing can be decided without the id"
     rig.late()
-    assert rig.write_markers() == [PreparedTransaction("pay", 7, LAST_EPOCH + 1, False, P0, TV2)]
+    assert rig.write_markers() == [
+        PreparedTransaction(
+            transactional_id="pay", producer_id=7, epoch=LAST_EPOCH + 1, commit=False, partitions=P0, version=TV2
+        )
+    ]
     assert (rig.known().producer_id, rig.known().epoch) == (77, 0)
     rig.add(ProducerIdAndEpoch(77, 0))
     rig.late()
@@ -210,7 +223,9 @@ def test_a_timed_out_transaction_is_aborted_and_its_producer_fenced() -> None:
     rig.wait(999)
     assert rig.due == []
     rig.wait(1)
-    assert rig.write_markers() == [PreparedTransaction("pay", 1001, 1, False, P0, TV2)]
+    assert rig.write_markers() == [
+        PreparedTransaction(transactional_id="pay", producer_id=1001, epoch=1, commit=False, partitions=P0, version=TV2)
+    ]
     assert rig.end(me) is ErrorCode.PRODUCER_FENCED
 
 

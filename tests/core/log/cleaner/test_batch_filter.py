@@ -228,7 +228,7 @@ def written(offset: int) -> bytes:
     return batch_of(offset, THREE, producer=PRODUCER, transactional=True)
 
 
-ABORTED = AbortedTransaction(10, 7, 13, 10)
+ABORTED = AbortedTransaction(first_offset=10, producer_id=7, last_offset=13, last_stable_offset=10)
 
 
 def test_aborted_records_go_at_once() -> None:
@@ -297,7 +297,9 @@ def test_keys_are_put_into_the_map_but_for_those_of_aborted_transactions() -> No
     found = OffsetMap(1 << 20, 0.9, 100)
     state = CleanedTransactionMetadata([ABORTED])
     for batch in (batch_of(0, THREE, compression="lz4"), written(10), marker(13, ABORT)):
-        assert index_batch(batch, HEADER.unpack_from(batch), found, state, 0, 1 << 20)
+        assert index_batch(
+            batch, header=HEADER.unpack_from(batch), offset_map=found, transactions=state, start=0, max_bytes=1 << 20
+        )
     assert found.latest == 13
     assert found.count == 2
     assert cleaned(batch_of(0, THREE), {b"a": 2, b"b": 1}).kept == 2
@@ -307,7 +309,14 @@ def test_a_batch_the_map_has_no_room_for_does_not_count_as_looked_at() -> None:
     found = OffsetMap(1 << 20, 0.001, 1)
     assert found.capacity == 1
     batch = batch_of(0, THREE)
-    assert not index_batch(batch, HEADER.unpack_from(batch), found, CleanedTransactionMetadata([]), 0, 1 << 20)
+    assert not index_batch(
+        batch,
+        header=HEADER.unpack_from(batch),
+        offset_map=found,
+        transactions=CleanedTransactionMetadata([]),
+        start=0,
+        max_bytes=1 << 20,
+    )
     assert found.latest == -1
 
 

@@ -21,7 +21,10 @@ from moldau.core.log.cleaner.segment_groups import SourceSegment
 
 JOB = CleanerJob(
     directory="/data/ünusual-0",
-    segments=[SourceSegment(0, 100, 8, 12), SourceSegment(10, 200, 16, 24)],
+    segments=[
+        SourceSegment(base_offset=0, size=100, index_size=8, time_index_size=12),
+        SourceSegment(base_offset=10, size=200, index_size=16, time_index_size=24),
+    ],
     first_dirty=10,
     upto=20,
     now_ms=5,

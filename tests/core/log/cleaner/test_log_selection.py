@@ -26,10 +26,14 @@ def log_of(rig: LogRig, batches: int = 7, config: LogConfig = COMPACTED) -> Part
 
 def test_everything_but_the_active_segment_is_cleanable() -> None:
     log = log_of(LogRig())
-    assert dirty_range(log, 0, LATER) == DirtyRange(0, 6, 0, 6 * SIZE, overdue=False)
+    assert dirty_range(log, 0, LATER) == DirtyRange(
+        first_dirty=0, upto=6, clean_bytes=0, cleanable_bytes=6 * SIZE, overdue=False
+    )
     assert needs_cleaning(log, dirty_range(log, 0, LATER))
     assert dirty_range(log, 2, LATER) == DirtyRange(2, 6, 2 * SIZE, 4 * SIZE, overdue=False)
-    assert dirty_range(log, 6, LATER) == DirtyRange(6, 6, 6 * SIZE, 0, overdue=False)
+    assert dirty_range(log, 6, LATER) == DirtyRange(
+        first_dirty=6, upto=6, clean_bytes=6 * SIZE, cleanable_bytes=0, overdue=False
+    )
     assert not needs_cleaning(log, dirty_range(log, 6, LATER))
 
 
@@ -76,7 +80,9 @@ def test_young_segments_are_left_alone() -> None:
     log = log_of(LogRig(), config=replace(COMPACTED, min_compaction_lag_ms=1000))
     assert dirty_range(log, 0, TIMESTAMP + 1001).upto == 2
     assert dirty_range(log, 0, TIMESTAMP + 1003).upto == 4
-    assert dirty_range(log, 0, TIMESTAMP + 500) == DirtyRange(0, 0, 0, 0, overdue=False)
+    assert dirty_range(log, 0, TIMESTAMP + 500) == DirtyRange(
+        first_dirty=0, upto=0, clean_bytes=0, cleanable_bytes=0, overdue=False
+    )
 
 
 def test_records_that_waited_too_long_make_a_log_due() -> None:
@@ -103,4 +109,4 @@ def test_the_dirtiest_log_is_selected_first() -> None:
     assert dirtiest_first([found(one, 40, 60), found(two, 90, 10)]) == [found(one, 40, 60)]
     assert dirtiest_first([found(two, 90, 10, overdue=True)]) == [found(two, 90, 10, overdue=True)]
     assert dirtiest_first([found(two, 90, 0, overdue=True)]) == []
-    assert DirtyRange(0, 0, 0, 0, overdue=False).ratio == 0
+    assert DirtyRange(first_dirty=0, upto=0, clean_bytes=0, cleanable_bytes=0, overdue=False).ratio == 0

@@ -227,7 +227,11 @@ def aborted_log() -> CleaningRig:
             [marker(4, ABORT, 1), marker(5, COMMIT, 2), batch_of(6, [(b"z", b"")])],
         ],
     )
-    rig.write(4, TRANSACTION_INDEX_SUFFIX, encode_aborted([AbortedTransaction(1, 1, 4, 1)]))
+    rig.write(
+        4,
+        TRANSACTION_INDEX_SUFFIX,
+        encode_aborted([AbortedTransaction(first_offset=1, producer_id=1, last_offset=4, last_stable_offset=1)]),
+    )
     return rig
 
 
@@ -236,10 +240,19 @@ def test_aborted_records_go_and_hide_nothing() -> None:
     rig.clean()
     assert keys(rig) == [(0, b"a"), (2, b"b"), (6, b"z")]
     assert markers(rig) == [4, 5]
-    assert decode_aborted(rig.read(0, TRANSACTION_INDEX_SUFFIX)) == [AbortedTransaction(1, 1, 4, 1)]
+    assert decode_aborted(rig.read(0, TRANSACTION_INDEX_SUFFIX)) == [
+        AbortedTransaction(first_offset=1, producer_id=1, last_offset=4, last_stable_offset=1)
+    ]
 
 
-@pytest.mark.parametrize("entries", [[], [AbortedTransaction(1, 2, 4, 1)], [AbortedTransaction(3, 1, 4, 1)]])
+@pytest.mark.parametrize(
+    "entries",
+    [
+        [],
+        [AbortedTransaction(first_offset=1, producer_id=2, last_offset=4, last_stable_offset=1)],
+        [AbortedTransaction(first_offset=3, producer_id=1, last_offset=4, last_stable_offset=1)],
+    ],
+)
 def test_nothing_is_compacted_while_the_transaction_index_contradicts_the_markers(
     entries: list[AbortedTransaction],
 ) -> None:

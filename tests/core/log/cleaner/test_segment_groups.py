@@ -19,20 +19,49 @@ def bases(groups: list[list[SourceSegment]]) -> list[list[int]]:
 
 def test_segments_are_joined_up_to_the_size_of_one() -> None:
     segments = [segment(0, 40), segment(10, 40), segment(20, 30), segment(30, 60), segment(40, 50), segment(50, 50)]
-    assert bases(group_segments_by_size(segments, 110, 1000, 60)) == [[0, 10, 20], [30, 40], [50]]
+    assert bases(group_segments_by_size(segments, max_bytes=110, max_index_bytes=1000, upto=60)) == [
+        [0, 10, 20],
+        [30, 40],
+        [50],
+    ]
 
 
 def test_an_oversized_segment_forms_its_own_group() -> None:
-    assert bases(group_segments_by_size([segment(0, 500), segment(10, 1), segment(20, 1)], 100, 1000, 30)) == [
+    assert bases(
+        group_segments_by_size(
+            [segment(0, 500), segment(10, 1), segment(20, 1)], max_bytes=100, max_index_bytes=1000, upto=30
+        )
+    ) == [
         [0],
         [10, 20],
     ]
 
 
 def test_both_indexes_have_their_bound() -> None:
-    assert bases(group_segments_by_size([segment(0, 1, 60, 1), segment(10, 1, 60, 1)], 100, 100, 20)) == [[0], [10]]
-    assert bases(group_segments_by_size([segment(0, 1, 1, 60), segment(10, 1, 1, 60)], 100, 100, 20)) == [[0], [10]]
-    assert bases(group_segments_by_size([segment(0, 1, 50, 50), segment(10, 1, 50, 50)], 100, 100, 20)) == [[0, 10]]
+    assert bases(
+        group_segments_by_size(
+            [segment(base=0, size=1, index=60, times=1), segment(base=10, size=1, index=60, times=1)],
+            max_bytes=100,
+            max_index_bytes=100,
+            upto=20,
+        )
+    ) == [[0], [10]]
+    assert bases(
+        group_segments_by_size(
+            [segment(base=0, size=1, index=1, times=60), segment(base=10, size=1, index=1, times=60)],
+            max_bytes=100,
+            max_index_bytes=100,
+            upto=20,
+        )
+    ) == [[0], [10]]
+    assert bases(
+        group_segments_by_size(
+            [segment(base=0, size=1, index=50, times=50), segment(base=10, size=1, index=50, times=50)],
+            max_bytes=100,
+            max_index_bytes=100,
+            upto=20,
+        )
+    ) == [[0, 10]]
 
 
 def test_offsets_fit_an_index_entry() -> None:

@@ -9,7 +9,7 @@ from moldau.core.log.cleaner.transaction_metadata import ABORT, COMMIT, CleanedT
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction, decode_aborted, encode_aborted
 from moldau.core.protocol.batch import HEADER_SIZE, Record, build_batch
 
-FIRST = AbortedTransaction(10, 7, 20, 15)
+FIRST = AbortedTransaction(first_offset=10, producer_id=7, last_offset=20, last_stable_offset=15)
 
 
 def marker(kind: int) -> bytes:
@@ -58,7 +58,7 @@ def test_first_open_is_the_start_of_the_oldest_open_transaction() -> None:
 
 
 def test_the_aborted_index_round_trips_and_rejects_damage() -> None:
-    entries = [FIRST, AbortedTransaction(30, 8, 40, 30)]
+    entries = [FIRST, AbortedTransaction(first_offset=30, producer_id=8, last_offset=40, last_stable_offset=30)]
     content = encode_aborted(entries)
     assert len(content) == 2 * 34
     assert content[:10] == b"\0\0" + (7).to_bytes(8, "big")
@@ -74,4 +74,4 @@ def test_commit_and_abort_markers_are_told_apart() -> None:
     assert marker_type(marker(COMMIT)) == COMMIT
     assert marker_type(b"") is None
     with pytest.raises(CorruptData):
-        marker_type(build_batch([Record(0, 0, None, b"x")])[HEADER_SIZE:])
+        marker_type(build_batch([Record(offset=0, timestamp=0, key=None, value=b"x")])[HEADER_SIZE:])

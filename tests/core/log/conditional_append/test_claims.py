@@ -53,7 +53,7 @@ def test_claims_that_were_already_read_are_reused() -> None:
     ],
 )
 def test_wrong_records_are_named(key: bytes | None, headers: Headers, problem: str) -> None:
-    good = Record(0, 5, b"k", None, [("moldau.version", b"1"), ("other", None)])
+    good = Record(offset=0, timestamp=5, key=b"k", value=None, headers=[("moldau.version", b"1"), ("other", None)])
     outcome = claims_of(build_batch([good, Record(1, 5, key, b"v", headers)]))
     assert isinstance(outcome, Refusal)
     assert (outcome.message, outcome.records) == (problem, ((1, problem),))
@@ -74,7 +74,7 @@ def test_damaged_content_is_rejected_or_gives_the_declared_count(noise: bytes, p
 
 def expecting(*values: bytes | None) -> bytes:
     found = [("moldau.version", b"1"), *(("moldau.expect", value) for value in values)]
-    return build_batch([Record(0, 0, b"a", b"", found)])
+    return build_batch([Record(offset=0, timestamp=0, key=b"a", value=b"", headers=found)])
 
 
 def test_a_record_may_expect_several_keys() -> None:

@@ -18,7 +18,7 @@ from tests.support.faults.memory_files import MemoryFiles
 from tests.support.scale import seed_range
 
 TOPIC_ID = bytes(range(16))
-SCOPE = RunScope(TOPIC_ID, 0, 3, 0, 77, {7: 2})
+SCOPE = RunScope(TOPIC_ID, begin=0, end=3, floor=0, anchor=77, transactions={7: 2})
 
 # Versions 1 and 2 of the key `a` at offsets 0 and 1, with the id `x`.
 SAMPLE = bytes.fromhex(

@@ -33,9 +33,9 @@ def test_a_snapshot_lists_only_written_data() -> None:
     (partition,) = described(hold).partitions
     assert (partition.name, partition.end_offset) == ("orders-0", 5)
     assert partition.segments == [
-        SegmentSnapshot(0, 2 * SIZE, "", True),
-        SegmentSnapshot(2, 2 * SIZE, "", True),
-        SegmentSnapshot(4, SIZE, "", False),
+        SegmentSnapshot(base_offset=0, size=2 * SIZE, suffix="", settled=True),
+        SegmentSnapshot(base_offset=2, size=2 * SIZE, suffix="", settled=True),
+        SegmentSnapshot(base_offset=4, size=SIZE, suffix="", settled=False),
     ]
     hold.release()
 

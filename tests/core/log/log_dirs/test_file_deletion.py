@@ -44,7 +44,9 @@ def test_each_file_is_deleted_at_its_deadline(caplog: pytest.LogCaptureFixture) 
 
 
 def shortening(files: Files, **changes: Any) -> LogStartChange:
-    return LogStartChange(FencedFiles(files), ["/d/segment", "/d/never"], 5, None, None)._replace(**changes)
+    return LogStartChange(
+        FencedFiles(files), ["/d/segment", "/d/never"], delay_ms=5, fresh=None, snapshot=None
+    )._replace(**changes)
 
 
 def test_start_offsets_are_on_the_disk_before_files_go() -> None:

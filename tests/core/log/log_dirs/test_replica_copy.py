@@ -31,7 +31,14 @@ def arrival(files: FaultyFiles) -> FinalCopy:
     rest = CopyRound(
         [FileRange(file, "/b/t-0.x-future/0.log", 0, 10)], [SmallFile("/a/t-0/0.index", "/b/t-0.x-future/0.index", 2)]
     )
-    return FinalCopy(rest, [("/b/t-0.x-future/epochs", b"e")], "/b/t-0.x-future", "/a/t-0", "/a/t-0.x-moved", "/b/t-0")
+    return FinalCopy(
+        rest,
+        contents=[("/b/t-0.x-future/epochs", b"e")],
+        future="/b/t-0.x-future",
+        old="/a/t-0",
+        moved="/a/t-0.x-moved",
+        new="/b/t-0",
+    )
 
 
 def test_copy_rounds_append_replace_and_delete_files(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,16 @@ def flush_of(rig: LogRig) -> ShutdownCheckpoint:
     log = rig.log()
     append(log, [b"v"])
     rig.settle()
-    return ShutdownCheckpoint(ROOT, [capture_checkpoint(log)], [], None, b"points", b"starts", b"marks", 5)
+    return ShutdownCheckpoint(
+        ROOT,
+        captures=[capture_checkpoint(log)],
+        unsynced=[],
+        filesystem=None,
+        recovery_points=b"points",
+        start_offsets=b"starts",
+        high_watermarks=b"marks",
+        broker_epoch=5,
+    )
 
 
 def test_the_clean_shutdown_marker_is_written_last() -> None:

@@ -197,11 +197,11 @@ def test_a_marker_alone_does_not_say_what_sequence_comes_next() -> None:
 def test_open_transactions_and_epochs_without_batches_come_back() -> None:
     """Apache Kafka wrote them, and is to go on with them."""
     states = ProducerStateManager()
-    states.replay_txn_begin(7, 0, 10, 1000)
+    states.replay_txn_begin(producer_id=7, epoch=0, base_offset=10, timestamp=1000)
     states.replay(7, 0, 0, 4, 10, 1000)
-    states.replay_txn_begin(7, 0, 15, 1001)  # the same transaction
+    states.replay_txn_begin(producer_id=7, epoch=0, base_offset=15, timestamp=1001)  # the same transaction
     states.replay(7, 0, 5, 0, 15, 1001)
-    states.replay_txn_begin(8, 3, 16, 1002)
+    states.replay_txn_begin(producer_id=8, epoch=3, base_offset=16, timestamp=1002)
     states.replay(8, 3, 0, 0, 16, 1002)
     states.replay_txn_end(8, 4, EndTxnMarker(20, 1003))  # and the producer's epoch is raised
     states.replay_txn_end(9, 2, EndTxnMarker(20, 1004))
@@ -209,9 +209,9 @@ def test_open_transactions_and_epochs_without_batches_come_back() -> None:
     again = ProducerStateManager()
     again.load_snapshot(states.encode_snapshot())
     assert again.transactions == {
-        7: ProducerTxnState(0, -1, 10, 1001),
-        8: ProducerTxnState(4, -1, -1, 1003),
-        9: ProducerTxnState(2, -1, ANY_SEQUENCE, 1004),
+        7: ProducerTxnState(epoch=0, coordinator_epoch=-1, first_offset=10, timestamp=1001),
+        8: ProducerTxnState(epoch=4, coordinator_epoch=-1, first_offset=-1, timestamp=1003),
+        9: ProducerTxnState(epoch=2, coordinator_epoch=-1, first_offset=ANY_SEQUENCE, timestamp=1004),
     }
     assert (again.state(7), again.state(8), again.state(10)) == (states.state(7), None, states.state(10))
 
@@ -219,7 +219,7 @@ def test_open_transactions_and_epochs_without_batches_come_back() -> None:
 def test_a_producer_is_not_forgotten_in_a_transaction() -> None:
     states = ProducerStateManager()
     for producer_id in (7, 8):
-        states.replay_txn_begin(producer_id, 0, 10, 1000)
+        states.replay_txn_begin(producer_id, epoch=0, base_offset=10, timestamp=1000)
         states.replay(producer_id, 0, 0, 0, 10, 1000)
     states.replay_txn_end(8, 0, EndTxnMarker(20, 1001))
     assert states.state(8) is not None  # in the same epoch its sequences go on
@@ -259,15 +259,28 @@ def test_a_transaction_is_unstable_until_its_marker_is_committed() -> None:
     assert states.stable(26) == 15
     assert states.admit_marker(8, 0, EndTxnMarker(26, 1001, 3)) == 15
     assert (states.stable(27), states.first_open(), states.unstable) == (27, None, {})
-    assert states.transactions[7] == ProducerTxnState(0, 3, -1, 1001)
+    assert states.transactions[7] == ProducerTxnState(epoch=0, coordinator_epoch=3, first_offset=-1, timestamp=1001)
 
 
 def test_writes_that_conflict_with_an_open_transaction_are_rejected() -> None:
     states = ProducerStateManager()
     states.admit_transactional(7, 2, 0, 0, 10, 1000)
-    assert refused(states.admit_non_transactional(7, 2, 1, 0, 11, 1000)) == ErrorCode.INVALID_TXN_STATE
-    assert refused(states.admit_non_transactional(7, 1, 1, 0, 11, 1000)) == ErrorCode.INVALID_PRODUCER_EPOCH
-    assert states.admit_non_transactional(8, 0, 0, 0, 11, 1000) is None
+    assert (
+        refused(
+            states.admit_non_transactional(producer_id=7, epoch=2, sequence=1, delta=0, base_offset=11, timestamp=1000)
+        )
+        == ErrorCode.INVALID_TXN_STATE
+    )
+    assert (
+        refused(
+            states.admit_non_transactional(producer_id=7, epoch=1, sequence=1, delta=0, base_offset=11, timestamp=1000)
+        )
+        == ErrorCode.INVALID_PRODUCER_EPOCH
+    )
+    assert (
+        states.admit_non_transactional(producer_id=8, epoch=0, sequence=0, delta=0, base_offset=11, timestamp=1000)
+        is None
+    )
     assert refused(states.admit_transactional(7, 1, 0, 0, 12, 1000)) == ErrorCode.INVALID_PRODUCER_EPOCH
     assert refused(states.admit_transactional(7, 2, 5, 0, 12, 1000)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert refused(states.admit_marker(7, 1, EndTxnMarker(12, 1001))) == ErrorCode.INVALID_PRODUCER_EPOCH

@@ -16,7 +16,9 @@ from moldau.core.log.retention import delete_local_copies, expired_local_copies
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from tests.support.log.log_rig import LogRig, append
 
-BATCH = build_batch([Record(0, 1_700_000_000_000, None, b"first")], producer=ProducerSequence(7, 0, 0))
+BATCH = build_batch(
+    [Record(offset=0, timestamp=1_700_000_000_000, key=None, value=b"first")], producer=ProducerSequence(7, 0, 0)
+)
 
 
 @pytest.fixture

@@ -10,8 +10,33 @@ from google_crc32c import value as crc32c
 from moldau.core.log.remote.manifest import Claim, Manifest, RemoteSegment, decode, encode, segment_name, writer_of
 from moldau.core.log.remote.object_store import DamagedObject
 
-SEGMENTS = (RemoteSegment("a", 5, 10, 100, 7, 8, 9), RemoteSegment("b", 10, 20, 100, 7, 8, 9, 1, "id", "key:AA=="))
-MANIFEST = Manifest("t", 2, {"retention.ms": "5"}, 3, 4, 5, 6, ((1, 6), (4, 12)), SEGMENTS, ("kept",))
+SEGMENTS = (
+    RemoteSegment(name="a", base_offset=5, end_offset=10, size=100, max_timestamp=7, uploaded_ms=8, index_crc32c=9),
+    RemoteSegment(
+        name="b",
+        base_offset=10,
+        end_offset=20,
+        size=100,
+        max_timestamp=7,
+        uploaded_ms=8,
+        index_crc32c=9,
+        anchor=1,
+        producers_of="id",
+        key="key:AA==",
+    ),
+)
+MANIFEST = Manifest(
+    topic="t",
+    partitions=2,
+    configs={"retention.ms": "5"},
+    generation=3,
+    leader_epoch=4,
+    revision=5,
+    start_offset=6,
+    epochs=((1, 6), (4, 12)),
+    segments=SEGMENTS,
+    kept=("kept",),
+)
 
 
 def stored(content: object, format: int = 1) -> bytes:
@@ -50,5 +75,5 @@ def test_offsets_at_a_boundary_belong_to_the_later_segment_and_epoch() -> None:
 
 
 def test_only_the_name_of_a_segment_has_a_writer() -> None:
-    assert writer_of(segment_name(42, 17, 3, b"\xab")) == (17, 3)
+    assert writer_of(segment_name(base_offset=42, generation=17, leader_epoch=3, unique=b"\xab")) == (17, 3)
     assert not any(map(writer_of, ("notes", "1-2-3", "1-2-3-", "1--3-ab", "a-2-3-ab", "1-2-3-ab-copy")))

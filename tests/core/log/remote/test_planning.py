@@ -24,7 +24,20 @@ def tiered_log(local_start: int, earliest: int = 0, **config: int) -> PartitionL
 
 
 def manifest(*epochs: tuple[int, int]) -> Manifest:
-    segments = (RemoteSegment(f"s{base}", base, base + 10, 1, 1, 1, 1, 7, "id") for base in (0, 10, 20))
+    segments = (
+        RemoteSegment(
+            name=f"s{base}",
+            base_offset=base,
+            end_offset=base + 10,
+            size=1,
+            max_timestamp=1,
+            uploaded_ms=1,
+            index_crc32c=1,
+            anchor=7,
+            producers_of="id",
+        )
+        for base in (0, 10, 20)
+    )
     return Manifest("orders", 1, {}, epochs=epochs, segments=tuple(segments), kept=("earlier",))
 
 

@@ -28,10 +28,20 @@ class Rig:
         self.running = []
         self.round_trips = 0
         config = RemoteConfig(read_ahead_chunks=ahead)
-        cache = ChunkCache(self.files, ManualClock(), self.start, InlineExecutor(), "/cache", config)
+        cache = ChunkCache(
+            self.files, clock=ManualClock(), run=self.start, worker=InlineExecutor(), directory="/cache", config=config
+        )
         self.log = RemoteLog(SimpleNamespace(start_offset=CHUNKS, earliest_offset=0), "logs", cache, self.start)
         segments = tuple(
-            RemoteSegment(str(offset), offset, offset + segment_chunks, segment_chunks * len(BATCH), 0, 0, 0)
+            RemoteSegment(
+                name=str(offset),
+                base_offset=offset,
+                end_offset=offset + segment_chunks,
+                size=segment_chunks * len(BATCH),
+                max_timestamp=0,
+                uploaded_ms=0,
+                index_crc32c=0,
+            )
             for offset in range(0, CHUNKS, segment_chunks)
         )
         self.log.set_manifest(Manifest("logs", 1, {}, segments=segments))

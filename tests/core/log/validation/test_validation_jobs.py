@@ -22,7 +22,7 @@ from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
 BATCH = build_batch([Record(0, 5, b"k", b"v")])
 JOBS = [
-    ValidationJob(RecordRules("zstd", -7, True, 1, 2), BATCH, 99, "t-0"),
+    ValidationJob(RecordRules("zstd", level=-7, keyed=True, before_ms=1, after_ms=2), BATCH, 99, "t-0"),
     ValidationJob(RecordRules(), b"", 0, "ä-1"),
 ]
 OUTCOMES: list[ValidationResult] = [

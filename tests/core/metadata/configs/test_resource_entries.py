@@ -26,7 +26,15 @@ def test_groups_name_the_brokers_defaults() -> None:
 def test_group_defaults_show_the_static_broker_setting() -> None:
     name = "group.consumer.session.timeout.ms"
     synonyms = [ConfigSynonym(name, "50000", ConfigSource.STATIC), ConfigSynonym(name, "45000", ConfigSource.DEFAULT)]
-    broker = ConfigEntry(name, "50000", ConfigSource.STATIC, True, ConfigType.INT, synonyms, "")
+    broker = ConfigEntry(
+        name,
+        value="50000",
+        source=ConfigSource.STATIC,
+        read_only=True,
+        type=ConfigType.INT,
+        synonyms=synonyms,
+        documentation="",
+    )
     row = by_name(group_entries({}, [broker]))["consumer.session.timeout.ms"]
     assert (row.value, row.source, row.synonyms) == ("50000", ConfigSource.STATIC, synonyms)
 

@@ -155,4 +155,6 @@ def _written_since(node: Node, offset: int) -> list[type]:
 
 
 def _entry(last_offset: int, *written: Any) -> LogEntry:
-    return LogEntry(last_offset, 2, 0, [record_serde.encode(record) for record in written], ())
+    return LogEntry(
+        last_offset, epoch=2, timestamp_ms=0, values=[record_serde.encode(record) for record in written], control=()
+    )

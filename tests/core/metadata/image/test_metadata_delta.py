@@ -9,7 +9,7 @@ from moldau.core.metadata.image.metadata_delta import CopyOnWriteMap, MetadataDe
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage
 
 ID = b"t" * 16
-PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
+PARTITION = PartitionImage(leader=1, leader_epoch=0, partition_epoch=0, replicas=(1,), isr=(1,))
 
 
 def test_an_unmodified_overlay_freezes_to_its_base() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 
-PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
+PARTITION = PartitionImage(leader=1, leader_epoch=0, partition_epoch=0, replicas=(1,), isr=(1,))
 TOPIC = TopicImage("orders", b"t" * 16, (PARTITION,))
 
 

@@ -27,9 +27,9 @@ def mirrored(*names):
 
 
 def synced(image, config, text, source_topics=()):
-    for records in AclSync(image, "old", config, {}, CONSUMED, source_topics).steps(
-        parse(text), lambda _: False, allows_everyone=False
-    ):
+    for records in AclSync(
+        image, mirror="old", config=config, unrelated={}, consumed=CONSUMED, source_topics=source_topics
+    ).steps(parse(text), lambda _: False, allows_everyone=False):
         image = replayed(image, records) if records else image
     return image
 

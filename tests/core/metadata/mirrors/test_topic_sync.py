@@ -25,7 +25,14 @@ AFTER = "message.timestamp.after.max.ms"
 DIFFERENCE = "message.timestamp.difference.max.ms"
 UNLIMITED = str(2**63 - 1)
 WRITABLE = with_topics(NewTopic("orders", 2))
-SOURCE = SourceTopic("orders", WRITABLE.topics_by_name["orders"].id, (4, 7), 3, {}, {AFTER: "3600000"})
+SOURCE = SourceTopic(
+    name="orders",
+    id=WRITABLE.topics_by_name["orders"].id,
+    leader_epochs=(4, 7),
+    replication_factor=3,
+    overrides={},
+    effective={AFTER: "3600000"},
+)
 CONFIG = MirrorConfig(local_configs=("segment.ms",))
 
 # Metadata records as release 0.5 stores them. Later releases must read these bytes.
@@ -44,7 +51,9 @@ STORED = [
 
 def synced(image: MetadataImage, mirror: str = "old", **changes: Any) -> Any:
     """Return the image after one sync with a changed SOURCE, or the first problem."""
-    sync = TopicSync(mirror, CONFIG, SOURCE._replace(**changes), TopicDefaults(), Random(), 0)
+    sync = TopicSync(
+        mirror, CONFIG, source=SOURCE._replace(**changes), defaults=TopicDefaults(), random=Random(), wall_ms=0
+    )
     for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
         outcome = step(image, TenantTopicPolicy(image, LogConfig()))
         if isinstance(outcome, MirrorProblem):
@@ -124,7 +133,9 @@ def test_only_a_programs_changelog_is_replaced(name: str, policy: str, manifest_
     image = synced(with_brokers(), manifest_mirror, name="my-shop-program-manifest", id=b"m" * 16)
     image = synced(image, name=name, overrides=configs)
     recreated = SOURCE._replace(name=name, id=b"x" * 16, overrides=configs)
-    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0)
+    sync = TopicSync(
+        mirror="old", config=CONFIG, source=recreated, defaults=TopicDefaults(), random=Random(), wall_ms=0
+    )
     assert bool(sync.delete_replaced(image, TenantTopicPolicy(image, LogConfig()))) == is_replaced
 
 

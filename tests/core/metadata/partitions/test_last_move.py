@@ -40,7 +40,16 @@ def test_a_move_runs_until_its_replica_is_in_sync():
     assert image.partition("t", 0).is_balancing
     state = with_isr(image, 1, 2).partition("t", 0)
     assert state.last_move == LastMove(
-        6, "why", STARTED_MS, (1,), (2,), 7, 8, False, MoveState.DONE, ((1, STARTED_MS),)
+        goal=6,
+        reason="why",
+        started_ms=STARTED_MS,
+        before=(1,),
+        after=(2,),
+        size=7,
+        traffic=8,
+        is_pinned=False,
+        state=MoveState.DONE,
+        departures=((1, STARTED_MS),),
     )
     assert not state.is_balancing
 

@@ -36,7 +36,15 @@ def directory(broker_id: int) -> bytes:
 
 def partition(isr: tuple[int, ...] = (1, 2, 3), leader: int = 1, **more: Any) -> PartitionImage:
     replicas = more.pop("replicas", (1, 2, 3))
-    return PartitionImage(leader, 5, 7, replicas, isr, tuple(map(directory, replicas)), **more)
+    return PartitionImage(
+        leader,
+        leader_epoch=5,
+        partition_epoch=7,
+        replicas=replicas,
+        isr=isr,
+        directories=tuple(map(directory, replicas)),
+        **more,
+    )
 
 
 def candidates(*live: int, **more: int) -> LeaderCandidates:

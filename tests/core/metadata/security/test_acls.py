@@ -12,7 +12,13 @@ from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissi
 from tests.support.metadata.images import EMPTY, replayed
 
 READ = AclBinding(
-    AclResourceType.TOPIC, "t", PatternType.LITERAL, "User:alice", "*", AclOperation.READ, AclPermissionType.ALLOW
+    AclResourceType.TOPIC,
+    name="t",
+    pattern=PatternType.LITERAL,
+    principal="User:alice",
+    host="*",
+    operation=AclOperation.READ,
+    permission=AclPermissionType.ALLOW,
 )
 WRITE = READ._replace(operation=AclOperation.WRITE)
 GROUP = READ._replace(resource=AclResourceType.GROUP, name="g", pattern=PatternType.PREFIXED)

@@ -21,30 +21,37 @@ def brokers(count: int, fenced: frozenset[int] = frozenset()) -> list[BrokerImag
 
 
 def test_one_broker_leads_everything() -> None:
-    assert place(brokers(1), 3, 1, 17) == [[1], [1], [1]]
+    assert place(brokers(1), partitions=3, factor=1, start=17) == [[1], [1], [1]]
 
 
 def test_nearly_full_brokers_are_used_only_for_the_factor_or_a_rack() -> None:
-    assert {id for replicas in place(brokers(3), 6, 2, 0, {2}) for id in replicas} == {1, 3}
-    assert {id for replicas in place(brokers(3), 6, 3, 0, {2}) for id in replicas} == {1, 2, 3}
+    assert {id for replicas in place(brokers(3), partitions=6, factor=2, start=0, avoided={2}) for id in replicas} == {
+        1,
+        3,
+    }
+    assert {id for replicas in place(brokers(3), partitions=6, factor=3, start=0, avoided={2}) for id in replicas} == {
+        1,
+        2,
+        3,
+    }
     racks = [BrokerImage(id=id, epoch=0, fenced=False, rack=rack) for id, rack in enumerate("aab", 1)]
-    assert all(3 in replicas for replicas in place(racks, 6, 2, 0, {3}))
+    assert all(3 in replicas for replicas in place(racks, partitions=6, factor=2, start=0, avoided={3}))
 
 
 def test_leaders_are_placed_round_robin() -> None:
-    placed = place(brokers(3), 4, 1, 1)
+    placed = place(brokers(3), partitions=4, factor=1, start=1)
     assert placed == [[2], [3], [1], [2]]
 
 
 def test_placement_fails_if_all_brokers_are_fenced() -> None:
-    refused = place(brokers(2, frozenset({1, 2})), 1, 1, 0)
+    refused = place(brokers(2, frozenset({1, 2})), partitions=1, factor=1, start=0)
     assert isinstance(refused, Refusal)
     assert refused.code == ErrorCode.INVALID_REPLICATION_FACTOR
     assert refused.message == "All brokers are currently fenced, or have all their log directories cordoned."
 
 
 def test_placement_fails_with_fewer_brokers_than_replicas() -> None:
-    refused = place(brokers(2), 1, 3, 0)
+    refused = place(brokers(2), partitions=1, factor=3, start=0)
     assert isinstance(refused, Refusal)
     assert refused.message == (
         "The target replication factor of 3 cannot be reached because only 2 broker(s) are registered "
@@ -82,7 +89,7 @@ def test_replicas_are_spread_over_racks(sizes: list[int], start: int, data: st.D
 
 def test_equal_racks_get_equal_shares() -> None:
     racks = [BrokerImage(id=id, epoch=0, fenced=False, rack="abc"[id % 3]) for id in range(9)]
-    placed = place(racks, 90, 3, 5)
+    placed = place(racks, partitions=90, factor=3, start=5)
     assert isinstance(placed, list)
     assert set(Counter(replicas[0] for replicas in placed).values()) == {10}
     shares = Counter(replica for replicas in placed for replica in replicas)
@@ -90,14 +97,14 @@ def test_equal_racks_get_equal_shares() -> None:
 
 
 def test_a_fenced_broker_follows_only_where_its_rack_has_no_other() -> None:
-    placed = place(brokers(4, frozenset({4})), 12, 3, 0)
+    placed = place(brokers(4, frozenset({4})), partitions=12, factor=3, start=0)
     assert isinstance(placed, list)
     assert all(4 not in replicas for replicas in placed)
 
 
 def test_a_broker_that_is_about_to_stop_gets_nothing() -> None:
     leaving = BrokerImage(id=3, epoch=0, fenced=False, in_controlled_shutdown=True)
-    placed = place([*brokers(2), leaving], 6, 2, 0)
+    placed = place([*brokers(2), leaving], partitions=6, factor=2, start=0)
     assert isinstance(placed, list)
     assert all(3 not in replicas for replicas in placed)
 
@@ -106,7 +113,7 @@ def test_a_manual_assignment_is_validated() -> None:
     image = with_brokers((1, 2))
     image = replayed(image, [FenceBrokerRecord(id=2, epoch=image.brokers[2].epoch)])
     assert assignment_problem(image, 0, [2, 1], 2) is None
-    assert assignment_problem(image, 0, [], 1) == f"{INCLUDES} an empty replica list."
+    assert assignment_problem(image, index=0, replicas=[], factor=1) == f"{INCLUDES} an empty replica list."
     assert assignment_problem(image, 0, [1, 1], 2) == f"{INCLUDES} the broker 1 more than once."
     assert assignment_problem(image, 0, [1, 9], 2) == f"{INCLUDES} broker 9, but no such broker is registered."
     assert assignment_problem(image, 0, [1], 2) == (

@@ -13,7 +13,14 @@ FIRST, SECOND, THIRD = (f"{base:020d}" for base in (0, 10, 20))
 
 
 def cut(root: Path, *segments: SegmentSnapshot, end: int = 25, name: str = "orders") -> DirectorySnapshot:
-    return DirectorySnapshot(str(root), [LogSnapshot(name, 0, 0, end, end, 0, list(segments))])
+    return DirectorySnapshot(
+        str(root),
+        [
+            LogSnapshot(
+                topic=name, partition=0, start_offset=0, end_offset=end, watermark=end, point=0, segments=list(segments)
+            )
+        ],
+    )
 
 
 def partition(root: Path, *names: str) -> None:
@@ -38,7 +45,11 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
         "leader-epoch-checkpoint",
     )
     staging = StagingArea(str(tmp_path))
-    wanted = [SegmentSnapshot(0, 8, "", True), SegmentSnapshot(10, 8, ".swap", True), SegmentSnapshot(20, 5, "", False)]
+    wanted = [
+        SegmentSnapshot(base_offset=0, size=8, suffix="", settled=True),
+        SegmentSnapshot(base_offset=10, size=8, suffix=".swap", settled=True),
+        SegmentSnapshot(base_offset=20, size=5, suffix="", settled=False),
+    ]
     assert staging.take(cut(tmp_path, *wanted)) == []
     assert taken(staging) == {
         f"{FIRST}.log": 8,
@@ -57,8 +68,8 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
 def test_a_partition_with_missing_files_is_named(tmp_path: Path) -> None:
     partition(tmp_path)
     staging = StagingArea(str(tmp_path))
-    empty = SegmentSnapshot(10, 0, "", False)
-    full = SegmentSnapshot(0, 8, "", True)
+    empty = SegmentSnapshot(base_offset=10, size=0, suffix="", settled=False)
+    full = SegmentSnapshot(base_offset=0, size=8, suffix="", settled=True)
     assert staging.take(cut(tmp_path, full, empty)) == [f"{tmp_path}/orders-0/{FIRST}.log"]
     assert staging.take(cut(tmp_path, full, name="gone")) == [f"{tmp_path}/gone-0"]
     assert staging.take(cut(tmp_path, empty, name="never-written")) == []
@@ -70,7 +81,7 @@ def test_indexes_are_cut_at_the_snapshot_offset(tmp_path: Path) -> None:
     offsets = b"".join(number.to_bytes(4, "big") for number in (4, 100, 9, 200, 14, 300))
     (tmp_path / "orders-0" / f"{FIRST}.index").write_bytes(offsets)
     staging = StagingArea(str(tmp_path))
-    staging.take(cut(tmp_path, SegmentSnapshot(0, 8, "", False), end=10))
+    staging.take(cut(tmp_path, SegmentSnapshot(base_offset=0, size=8, suffix="", settled=False), end=10))
     assert taken(staging)[f"{FIRST}.index"] == 16
     staging.close()
 
@@ -83,7 +94,14 @@ def test_snapshots_of_the_metadata_that_are_newer_are_left_out(tmp_path: Path) -
     staging = StagingArea(str(tmp_path))
     staging.take_metadata_snapshots()
     (directory / f"{5:020d}-0000000001.checkpoint").unlink()
-    staging.take(cut(tmp_path, SegmentSnapshot(0, 0, "", False), end=10, name="__cluster_metadata"))
+    staging.take(
+        cut(
+            tmp_path,
+            SegmentSnapshot(base_offset=0, size=0, suffix="", settled=False),
+            end=10,
+            name="__cluster_metadata",
+        )
+    )
     assert [int(piece.name.partition("/")[2][:20]) for piece in staging.pieces] == [5, 10]
     staging.close()
 

@@ -17,7 +17,9 @@ REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS
 
 
 def batch(sequence: int, producer_id: int = 7, epoch: int = 0) -> bytes:
-    return build_batch([Record(0, 0, None, b"v")], producer=ProducerSequence(producer_id, epoch, sequence))
+    return build_batch(
+        [Record(offset=0, timestamp=0, key=None, value=b"v")], producer=ProducerSequence(producer_id, epoch, sequence)
+    )
 
 
 def refused(
@@ -101,7 +103,13 @@ def test_an_unrelated_sequence_error_does_not_inherit_the_rejection() -> None:
 def test_only_retriable_rejections_of_idempotent_batches_are_remembered() -> None:
     assert not refused(0, code=ErrorCode.INVALID_RECORD)
     batches = RejectedBatches()
-    batches.note("t", 0, build_batch([Record(0, 0, None, b"v")]), ErrorCode.NOT_LEADER_OR_FOLLOWER, None)
+    batches.note(
+        "t",
+        0,
+        build_batch([Record(offset=0, timestamp=0, key=None, value=b"v")]),
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        None,
+    )
     batches.note("t", 0, None, ErrorCode.NOT_LEADER_OR_FOLLOWER, None)
     assert not batches
 

@@ -45,12 +45,14 @@ class World:
         append(log, [b"value"], 4)
         self.rig.settle()
         partition = Partition(log, 4, internal=False)
-        state = PartitionImage(1, 4, 9, (1, 2), (1,))
-        partition.start_replication(IsrState(1, state, 1, 0, lambda _id, _epoch: True), self, 0)
+        state = PartitionImage(leader=1, leader_epoch=4, partition_epoch=9, replicas=(1, 2), isr=(1,))
+        partition.start_replication(
+            IsrState(me=1, state=state, epoch_start=1, now_ms=0, eligible=lambda _id, _epoch: True), self, 0
+        )
         return partition
 
     def join(self, index: int) -> None:
-        self.partitions[index].fetched_by(2, 22, 1, 0)
+        self.partitions[index].fetched_by(follower=2, broker_epoch=22, offset=1, start_offset=0)
 
     def isr(self, index: int) -> tuple[int, ...]:
         in_sync = self.partitions[index].in_sync
@@ -81,7 +83,7 @@ def test_a_follower_that_lost_committed_records_is_taken_out_at_once() -> None:
     world.join(0)
     world.sent.popleft()[1](agreed(0))
     assert world.partitions[0].high_watermark == 1
-    world.partitions[0].fetched_by(2, 22, 0, 0)
+    world.partitions[0].fetched_by(follower=2, broker_epoch=22, offset=0, start_offset=0)
     ((request, _),) = world.sent
     (part,) = request.topics[0].partitions
     assert [each.broker_id for each in part.new_isr_with_epochs] == [1]

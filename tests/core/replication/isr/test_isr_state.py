@@ -12,7 +12,7 @@ from moldau.core.replication.isr.isr_state import IsrChange, IsrChangeRetry, Isr
 
 LAG_MS = 1000
 PATIENCE = IsrTimeouts(LAG_MS, 400)
-STATE = PartitionImage(1, 5, 7, (1, 2, 3), (1, 2, 3))
+STATE = PartitionImage(leader=1, leader_epoch=5, partition_epoch=7, replicas=(1, 2, 3), isr=(1, 2, 3))
 
 
 class Brokers:
@@ -37,16 +37,16 @@ def fetched(of: IsrState, id: int, offset: int, leader_end: int, now_ms: int = 0
 def test_the_smallest_end_is_committed() -> None:
     replicas = in_sync()
     assert replicas.committed(9, 0, PATIENCE) == -1  # nobody has said yet what it has
-    fetched(replicas, 2, 5, 9)
-    fetched(replicas, 3, 7, 9)
+    fetched(replicas, id=2, offset=5, leader_end=9)
+    fetched(replicas, id=3, offset=7, leader_end=9)
     assert replicas.committed(9, 0, PATIENCE) == 5
     assert replicas.committed(4, 0, PATIENCE) == 4  # our own disk is behind
 
 
 def test_an_out_of_sync_follower_does_not_hold_back_the_watermark_for_long() -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
-    fetched(replicas, 2, 9, 9)
-    fetched(replicas, 3, 1, 9, 5000)
+    fetched(replicas, id=2, offset=9, leader_end=9)
+    fetched(replicas, id=3, offset=1, leader_end=9, now_ms=5000)
     assert replicas.committed(9, 5000, PATIENCE) == 9
     replicas.followers[3].caught_up_ms = 4900  # nearly there: the watermark must not run away from it
     assert replicas.committed(9, 5000, PATIENCE) == 1
@@ -56,9 +56,9 @@ def test_an_out_of_sync_follower_does_not_hold_back_the_watermark_for_long() -> 
 def test_a_follower_joins_when_it_has_what_is_committed_and_what_was_there_when_the_epoch_began() -> None:
     brokers = Brokers()
     replicas = in_sync(STATE._replace(isr=(1, 2)), epoch_start=6, eligible=brokers)
-    fetched(replicas, 3, 5, 9)
+    fetched(replicas, id=3, offset=5, leader_end=9)
     assert replicas.expansion(4) is None
-    fetched(replicas, 3, 6, 9)
+    fetched(replicas, id=3, offset=6, leader_end=9)
     assert replicas.expansion(7) is None
     brokers.away = {3}
     assert replicas.expansion(6) is None
@@ -73,8 +73,8 @@ def test_a_follower_joins_when_it_has_what_is_committed_and_what_was_there_when_
 
 def test_a_lagging_follower_counts_until_the_controller_accepts_the_shrink() -> None:
     replicas = in_sync()
-    fetched(replicas, 2, 9, 9, 100)
-    fetched(replicas, 3, 4, 9, 100)
+    fetched(replicas, id=2, offset=9, leader_end=9, now_ms=100)
+    fetched(replicas, id=3, offset=4, leader_end=9, now_ms=100)
     replicas.on_leader_append(12, 150)
     assert replicas.shrink_lagging(12, 1000, LAG_MS) is None
     change = replicas.shrink_lagging(12, 1050, LAG_MS)
@@ -88,20 +88,22 @@ def test_a_lagging_follower_counts_until_the_controller_accepts_the_shrink() -> 
 def test_a_silent_follower_leaves_the_isr_early_if_enough_replicas_remain() -> None:
     replicas = in_sync()
     for id in (2, 3):
-        fetched(replicas, id, 9, 9, 100)
+        fetched(replicas, id, offset=9, leader_end=9, now_ms=100)
     replicas.on_leader_append(9, 100)
     replicas.on_leader_append(12, 150)
-    fetched(replicas, 2, 10, 12, 500)  # slow, but there
-    assert replicas.without_silent(12, 550, 400, 2) is None
-    assert replicas.without_silent(12, 551, 400, 3) is None
-    assert replicas.without_silent(12, 551, 400, 2) == IsrChange((1, 2), 5, 7)
-    assert replicas.without_silent(12, 551, 400, 2) is None, "one change at a time"
+    fetched(replicas, id=2, offset=10, leader_end=12, now_ms=500)  # slow, but there
+    assert replicas.without_silent(leader_end=12, now_ms=550, silence_max_ms=400, least=2) is None
+    assert replicas.without_silent(leader_end=12, now_ms=551, silence_max_ms=400, least=3) is None
+    assert replicas.without_silent(leader_end=12, now_ms=551, silence_max_ms=400, least=2) == IsrChange((1, 2), 5, 7)
+    assert replicas.without_silent(leader_end=12, now_ms=551, silence_max_ms=400, least=2) is None, (
+        "one change at a time"
+    )
 
 
 def test_a_caught_up_follower_stays_in_sync_while_nothing_is_written() -> None:
     replicas = in_sync()
     for id in (2, 3):
-        fetched(replicas, id, 9, 9, 10)
+        fetched(replicas, id, offset=9, leader_end=9, now_ms=10)
     replicas.on_leader_append(9, 10)
     assert replicas.shrink_lagging(9, 1_000_000, LAG_MS) is None
     replicas.on_leader_append(10, 1_000_000)  # who had everything until now has as long as ever
@@ -111,7 +113,7 @@ def test_a_caught_up_follower_stays_in_sync_while_nothing_is_written() -> None:
 
 def test_a_follower_that_is_always_a_little_behind_is_in_sync() -> None:
     replicas = in_sync()
-    fetched(replicas, 3, 0, 0)
+    fetched(replicas, id=3, offset=0, leader_end=0)
     for now_ms in range(0, 5000, 500):
         fetched(replicas, 2, now_ms, now_ms + 500, now_ms)
     assert replicas.followers[2].caught_up(5000, 4500, LAG_MS)
@@ -130,7 +132,7 @@ def test_the_error_of_an_isr_change_decides_whether_it_is_retried(
     code: int, verdict: IsrChangeRetry, pending: bool
 ) -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
-    fetched(replicas, 3, 9, 9)
+    fetched(replicas, id=3, offset=9, leader_end=9)
     change = replicas.expansion(0)
     assert change is not None
     assert replicas.on_change_failed(change, code) is verdict
@@ -140,7 +142,7 @@ def test_the_error_of_an_isr_change_decides_whether_it_is_retried(
 
 def test_only_newer_metadata_replaces_a_pending_change() -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
-    fetched(replicas, 3, 9, 9)
+    fetched(replicas, id=3, offset=9, leader_end=9)
     change = replicas.expansion(0)
     assert change is not None
     replicas.update(STATE._replace(isr=(1,), partition_epoch=7), 0)

@@ -7,7 +7,17 @@ from moldau.core.placement.model import Goal
 from moldau.core.server.audit.move_events import move_event
 from moldau.security.audit.selection import tenants_of
 
-MOVE = LastMove(Goal.DISK, "full", 0, (1,), (2,), 0, 0, False, MoveState.RUNNING)
+MOVE = LastMove(
+    Goal.DISK,
+    reason="full",
+    started_ms=0,
+    before=(1,),
+    after=(2,),
+    size=0,
+    traffic=0,
+    is_pinned=False,
+    state=MoveState.RUNNING,
+)
 
 
 def test_a_move_of_a_tenants_topic_names_the_tenant() -> None:

@@ -109,7 +109,9 @@ def forwarded(port: int, user: str, request: Any, version: int) -> Any:
     """The controller's response to what a broker forwards whose metadata lags."""
     api = APIS[schema_of(type(request)).key]
     body = codec.encoder(api.request, version)(request)
-    frame = request_frame(api.key, version, 0, "test", body, api.flexible_request(version))
+    frame = request_frame(
+        api.key, version, correlation_id=0, client_id="test", body=body, flexible=api.flexible_request(version)
+    )
     principal = bytes(2) + codec.encoder(DefaultPrincipalData, 0)(DefaultPrincipalData("User", user, False, []))
     with Wire("127.0.0.1", port) as wire:
         answer = wire.call(EnvelopeRequest(frame[SIZE.size :], principal, bytes(4)), EnvelopeResponse, 0)

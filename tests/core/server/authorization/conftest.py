@@ -22,7 +22,14 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker
             allow(wire, ME, AclResourceType.CLUSTER, "kafka-cluster", AclOperation.ALL)
             for kind in (AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID):
                 allow(wire, ME, kind, "*", AclOperation.ALL)
-            allow(wire, STRANGER, AclResourceType.TOPIC, "op", AclOperation.READ, PatternType.PREFIXED)
+            allow(
+                wire,
+                host=STRANGER,
+                resource=AclResourceType.TOPIC,
+                name="op",
+                operation=AclOperation.READ,
+                pattern=PatternType.PREFIXED,
+            )
             allow(wire, STRANGER, AclResourceType.TOPIC, "open", AclOperation.WRITE)
         yield started
         assert started.errors == []

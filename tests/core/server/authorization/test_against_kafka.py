@@ -126,13 +126,13 @@ def entry(seed: random.Random, host: str) -> AclBinding:
     )
     cluster = kind == AclResourceType.CLUSTER
     return AclBinding(
-        kind,
-        CLUSTER_NAME if cluster else seed.choice([*TOPICS, "*"]),
-        PatternType.LITERAL if cluster else seed.choice([PatternType.LITERAL, PatternType.PREFIXED]),
-        seed.choice(["User:*", ANONYMOUS, ANONYMOUS, "User:bob"]),
-        host if cluster or seed.random() < 0.99 else "*",
-        seed.choice(OPERATIONS),
-        seed.choice([AclPermissionType.ALLOW, AclPermissionType.ALLOW, AclPermissionType.DENY]),
+        resource=kind,
+        name=CLUSTER_NAME if cluster else seed.choice([*TOPICS, "*"]),
+        pattern=PatternType.LITERAL if cluster else seed.choice([PatternType.LITERAL, PatternType.PREFIXED]),
+        principal=seed.choice(["User:*", ANONYMOUS, ANONYMOUS, "User:bob"]),
+        host=host if cluster or seed.random() < 0.99 else "*",
+        operation=seed.choice(OPERATIONS),
+        permission=seed.choice([AclPermissionType.ALLOW, AclPermissionType.ALLOW, AclPermissionType.DENY]),
     )
 
 
@@ -283,7 +283,13 @@ def test_the_same_acls_give_the_same_decisions_as_kafka(pair: Pair, worlds: list
 
 
 GOOD = AclBinding(
-    AclResourceType.TOPIC, "odd", PatternType.LITERAL, "User:odd", "*", AclOperation.READ, AclPermissionType.ALLOW
+    AclResourceType.TOPIC,
+    name="odd",
+    pattern=PatternType.LITERAL,
+    principal="User:odd",
+    host="*",
+    operation=AclOperation.READ,
+    permission=AclPermissionType.ALLOW,
 )
 ANY = 1
 MATCH = 2

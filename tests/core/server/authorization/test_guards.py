@@ -43,7 +43,15 @@ def test_requests_between_nodes_need_cluster_action(key: int) -> None:
     install_guards(table)
     ctx = context(started())
     ctx.services.authorizer = Authorizer(
-        AclBinding(AclResourceType.CLUSTER, CLUSTER_NAME, PatternType.LITERAL, user, "*", operation, permission)
+        AclBinding(
+            AclResourceType.CLUSTER,
+            CLUSTER_NAME,
+            PatternType.LITERAL,
+            principal=user,
+            host="*",
+            operation=operation,
+            permission=permission,
+        )
         for user, operation, permission in (
             ("User:node", AclOperation.CLUSTER_ACTION, AclPermissionType.ALLOW),
             ("User:admin", AclOperation.ALL, AclPermissionType.ALLOW),

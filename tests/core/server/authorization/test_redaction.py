@@ -169,9 +169,23 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker
                 allow(wire, ME, kind, "*", AclOperation.ALL)
             allow(wire, STRANGER, AclResourceType.TOPIC, SHOWN, AclOperation.READ)
             allow(wire, STRANGER, AclResourceType.TOPIC, COLLIDING, AclOperation.CREATE)
-            allow(wire, STRANGER, AclResourceType.GROUP, GROUP, AclOperation.DESCRIBE, PatternType.PREFIXED)
+            allow(
+                wire,
+                host=STRANGER,
+                resource=AclResourceType.GROUP,
+                name=GROUP,
+                operation=AclOperation.DESCRIBE,
+                pattern=PatternType.PREFIXED,
+            )
             allow(wire, STRANGER, AclResourceType.TRANSACTIONAL_ID, TRANSACTION, AclOperation.DESCRIBE)
-            allow(wire, STRANGER, AclResourceType.GROUP, "own", AclOperation.ALL, PatternType.PREFIXED)
+            allow(
+                wire,
+                host=STRANGER,
+                resource=AclResourceType.GROUP,
+                name="own",
+                operation=AclOperation.ALL,
+                pattern=PatternType.PREFIXED,
+            )
         yield started
         assert started.errors == []
     logging.getLogger("moldau").removeHandler(failures)
@@ -237,8 +251,22 @@ def test_metrics_name_what_their_reader_may_see(broker: InProcessBroker) -> None
     page = ask(endpoint.host, endpoint.port, "/metrics").body
     assert not [name for name in HIDDEN if name in page]
     with Wire(broker.host, broker.port) as wire:
-        allow(wire, "*", AclResourceType.TOPIC, "hidden.", AclOperation.DESCRIBE, PatternType.PREFIXED)
-        allow(wire, "*", AclResourceType.GROUP, "hidden", AclOperation.DESCRIBE, PatternType.PREFIXED)
+        allow(
+            wire,
+            host="*",
+            resource=AclResourceType.TOPIC,
+            name="hidden.",
+            operation=AclOperation.DESCRIBE,
+            pattern=PatternType.PREFIXED,
+        )
+        allow(
+            wire,
+            host="*",
+            resource=AclResourceType.GROUP,
+            name="hidden",
+            operation=AclOperation.DESCRIBE,
+            pattern=PatternType.PREFIXED,
+        )
         labels = samples(broker).labels_of("kafka_consumergroup_lag")
         assert samples(broker).labels_of("kafka_server_quota_byte_rate") == []
         allow(wire, "*", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.DESCRIBE)

@@ -63,7 +63,15 @@ def queue(site):
 
 def add_acl(queue, resource, operation, permission=AclPermissionType.ALLOW, user="alice"):
     name = {GROUP: queue.group, TOPIC: queue.topic.name, CLUSTER: CLUSTER_NAME}[resource]
-    acl = AclBinding(resource, name, PatternType.LITERAL, f"User:{user}", "*", operation, permission)
+    acl = AclBinding(
+        resource,
+        name,
+        PatternType.LITERAL,
+        principal=f"User:{user}",
+        host="*",
+        operation=operation,
+        permission=permission,
+    )
     acls.create_acls(queue.site.root, [acl])
 
 

@@ -77,11 +77,11 @@ def test_only_plainly_allowed_produce_requests_take_the_fast_path(monkeypatch: p
     install_produce_fast_path(table)
     entry = AclBinding(
         AclResourceType.TOPIC,
-        "t",
-        PatternType.PREFIXED,
-        "User:a",
-        "*",
-        AclOperation.WRITE,
+        name="t",
+        pattern=PatternType.PREFIXED,
+        principal="User:a",
+        host="*",
+        operation=AclOperation.WRITE,
         permission=AclPermissionType.ALLOW,
     )
     services = SimpleNamespace(audit_access=None, authorizer=Authorizer([entry]))
@@ -92,7 +92,9 @@ def test_only_plainly_allowed_produce_requests_take_the_fast_path(monkeypatch: p
         rows = [TopicProduceData(name, partition_data=[PartitionProduceData(0, records)]) for name in names]
         request = ProduceRequest(None, -1, 1000, rows)
         produce = table.handler(PRODUCE)
-        alone = SingleBatchProduce(-1, 1000, names[0], names[0].encode(), 0, records)
+        alone = SingleBatchProduce(
+            acks=-1, timeout_ms=1000, topic=names[0], key=names[0].encode(), index=0, records=records
+        )
         assert len(names) > 1 or produce(ctx, alone, 12) == produce(ctx, request, 12)
         return produce(ctx, request, 12)
 

@@ -16,7 +16,15 @@ from moldau.security.acl import (
 
 def test_visibility_follows_from_access_to_the_resource_or_the_cluster() -> None:
     def entry(user: str, kind: AclResourceType, name: str, operation: AclOperation) -> AclBinding:
-        return AclBinding(kind, name, PatternType.LITERAL, f"User:{user}", "*", operation, AclPermissionType.ALLOW)
+        return AclBinding(
+            resource=kind,
+            name=name,
+            pattern=PatternType.LITERAL,
+            principal=f"User:{user}",
+            host="*",
+            operation=operation,
+            permission=AclPermissionType.ALLOW,
+        )
 
     authorizer = Authorizer(
         [

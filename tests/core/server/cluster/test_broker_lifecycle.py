@@ -26,7 +26,13 @@ class Rig:
         self.now_ms = 0
         self.alone = False
         self.lifecycle = BrokerLifecycleManager(
-            3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone, lambda: self.now_ms
+            broker_id=3,
+            channel=self,
+            later=self.schedule.later,
+            metadata_offset=lambda: self.offset,
+            interval_ms=INTERVAL_MS,
+            alone=lambda: self.alone,
+            now_ms=lambda: self.now_ms,
         )
 
     def ask(self, request: Any, then: Callable[[RequestOutcome], None], _timeout_ms: int) -> None:

@@ -19,7 +19,7 @@ def replicated(leader: int, *isr: int, eligible: tuple[int, ...] = ()) -> Partit
     return PartitionImage(leader, 0, 0, ALL, isr, eligible=eligible)
 
 
-ONLY_HERE = PartitionImage(1, 0, 0, (1,), (1,))
+ONLY_HERE = PartitionImage(leader=1, leader_epoch=0, partition_epoch=0, replicas=(1,), isr=(1,))
 
 
 def image(**partitions: PartitionImage) -> MetadataImage:

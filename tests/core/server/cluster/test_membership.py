@@ -112,7 +112,12 @@ def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
         assert member.lifecycle.predecessor() == -1  # it is this process that is registered
 
         def introduce(directory: bytes) -> None:
-            member.registration_request(LocalRegistration(1, b"another process!", (), {}, (directory,)), -1)
+            member.registration_request(
+                LocalRegistration(
+                    broker_id=1, incarnation_id=b"another process!", endpoints=(), features={}, directories=(directory,)
+                ),
+                -1,
+            )
 
         (own,) = image.brokers[1].directories
         introduce(own)

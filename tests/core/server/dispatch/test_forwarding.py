@@ -115,7 +115,9 @@ def envelope(principal: str, request: Any = None, version: int = 7) -> EnvelopeR
     request = request or CreateTopicsRequest([CreatableTopic("t", 1, 1)])
     key = next(key for key, api in APIS.items() if api.request is type(request))
     body = codec.encoder(type(request), version)(request)
-    frame = request_frame(key, version, 77, "app", body, APIS[key].flexible_request(version))
+    frame = request_frame(
+        key, version, correlation_id=77, client_id="app", body=body, flexible=APIS[key].flexible_request(version)
+    )
     asks = context(started())
     asks.principal = principal
     return EnvelopeRequest(frame[4:], pack_principal(asks), bytes(4))

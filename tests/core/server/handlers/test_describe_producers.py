@@ -64,6 +64,6 @@ def test_unknown_and_invalid_topics_get_their_errors(wire: Wire) -> None:
 def test_replayed_transactions_appear_in_the_producer_states() -> None:
     states = ProducerStateManager()
     states.replay(1, 0, 0, 1, 10, 500)
-    states.replay_txn_begin(1, 0, 10, 500)
+    states.replay_txn_begin(producer_id=1, epoch=0, base_offset=10, timestamp=500)
     states.replay_txn_end(2, 7, EndTxnMarker(20, 600))
     assert _producers(states) == [ProducerState(1, 0, 1, 500, -1, 10), ProducerState(2, 7, -1, 600, -1, -1)]

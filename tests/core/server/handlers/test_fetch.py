@@ -57,7 +57,7 @@ def seen(part: PartitionData) -> Seen:
 
 
 def refused(index: int, code: int, aborted: list[Any] | None = None) -> Seen:
-    return Seen(index, code, -1, -1, aborted, 0)
+    return Seen(partition=index, code=code, high_watermark=-1, log_start=-1, aborted=aborted, size=0)
 
 
 @pytest.fixture
@@ -77,7 +77,9 @@ def topic(wire: Wire) -> Topic:
 @pytest.mark.parametrize("version", range(4, 19))
 def test_stored_batches_come_back_in_every_version(wire: Wire, topic: Topic, version: int) -> None:
     part = fetch_one(wire, topic, version=version)
-    assert seen(part) == Seen(0, 0, 3, 0 if version >= 5 else -1, None, 3 * len(SMALL))
+    assert seen(part) == Seen(
+        partition=0, code=0, high_watermark=3, log_start=0 if version >= 5 else -1, aborted=None, size=3 * len(SMALL)
+    )
     assert part.last_stable_offset == 3
     records = bytes(part.records)
     # The stored batch differs from the sent one in offset and leader epoch only.
@@ -134,7 +136,7 @@ def test_an_answer_waits_for_the_first_byte(wire: Wire, second_wire: Wire, topic
     asked = wire.send(fetch_request(topic, fetch_partition(2, 0), max_wait_ms=LONG_MS), 12)
     produce(second_wire, Place(topic, 2), SMALL)
     ((part,),) = [each.partitions for each in wire.receive(asked, FetchResponse, 12).responses]
-    assert seen(part) == Seen(2, 0, 1, 0, None, len(SMALL))
+    assert seen(part) == Seen(partition=2, code=0, high_watermark=1, log_start=0, aborted=None, size=len(SMALL))
 
 
 def test_an_answer_waits_for_min_bytes_of_all_its_partitions(wire: Wire, second_wire: Wire) -> None:
@@ -149,8 +151,10 @@ def test_an_answer_waits_for_min_bytes_of_all_its_partitions(wire: Wire, second_
 
 def test_available_records_are_returned_when_the_wait_ends(wire: Wire, topic: Topic) -> None:
     part = fetch_one(wire, topic, 2, min_bytes=1 << 20, max_wait_ms=SHORT_MS)
-    assert seen(part) == Seen(0, 0, 3, 0, None, len(SMALL))
-    assert seen(fetch_one(wire, topic, 3, max_wait_ms=SHORT_MS)) == Seen(0, 0, 3, 0, None, 0)
+    assert seen(part) == Seen(partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=len(SMALL))
+    assert seen(fetch_one(wire, topic, 3, max_wait_ms=SHORT_MS)) == Seen(
+        partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0
+    )
 
 
 @pytest.mark.parametrize(("min_bytes", "more"), [(0, {}), (-1, {}), (1 << 20, {"max_bytes": 200})])
@@ -163,7 +167,9 @@ def test_a_fetch_that_needs_no_more_bytes_does_not_wait(
 
 def test_a_fetch_without_wait_time_responds_at_once(wire: Wire, topic: Topic) -> None:
     for wait_ms in (0, -5):
-        assert seen(fetch_one(wire, topic, 3, max_wait_ms=wait_ms)) == Seen(0, 0, 3, 0, None, 0)
+        assert seen(fetch_one(wire, topic, 3, max_wait_ms=wait_ms)) == Seen(
+            partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0
+        )
 
 
 @pytest.mark.slow
@@ -203,7 +209,7 @@ def test_an_error_ends_the_wait_of_the_others(wire: Wire, topic: Topic) -> None:
     asked = [fetch_partition(1, 50), fetch_partition(0, 3)]
     assert [seen(part) for part in fetch(wire, topic, *asked, max_wait_ms=LONG_MS)] == [
         refused(1, ErrorCode.OFFSET_OUT_OF_RANGE),
-        Seen(0, 0, 3, 0, None, 0),
+        Seen(partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0),
     ]
 
 
@@ -213,7 +219,7 @@ def test_an_unknown_partition_does_not_end_the_wait_and_stands_last(
     sent = wire.send(fetch_request(topic, fetch_partition(9, 0), fetch_partition(2, 0), max_wait_ms=LONG_MS), 12)
     produce(second_wire, Place(topic, 2), SMALL)
     ((known, unknown),) = [each.partitions for each in wire.receive(sent, FetchResponse, 12).responses]
-    assert seen(known) == Seen(2, 0, 1, 0, None, len(SMALL))
+    assert seen(known) == Seen(partition=2, code=0, high_watermark=1, log_start=0, aborted=None, size=len(SMALL))
     assert seen(unknown) == refused(9, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [])
 
 
@@ -325,17 +331,19 @@ def test_a_negative_limit_fails_only_a_partition_with_records_to_read(wire: Wire
     asked = [fetch_partition(0, offset, partition_max_bytes=-1) for offset in (0, 3)]
     assert [seen(part) for each in asked for part in fetch(wire, topic, each)] == [
         refused(0, -1),
-        Seen(0, 0, 3, 0, None, 0),
+        Seen(partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0),
     ]
-    assert seen(fetch_one(wire, topic, 3, max_bytes=-1)) == Seen(0, 0, 3, 0, None, 0)
+    assert seen(fetch_one(wire, topic, 3, max_bytes=-1)) == Seen(
+        partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0
+    )
 
 
 def test_a_partition_beyond_the_byte_limit_still_reports_its_error(wire: Wire, topic: Topic) -> None:
     asked = [fetch_partition(1, 0), fetch_partition(0, 9), fetch_partition(2, 0)]
     assert [seen(part) for part in fetch(wire, topic, *asked, max_bytes=1)] == [
-        Seen(1, 0, 1, 0, None, len(LARGE)),
+        Seen(partition=1, code=0, high_watermark=1, log_start=0, aborted=None, size=len(LARGE)),
         refused(0, ErrorCode.OFFSET_OUT_OF_RANGE),
-        Seen(2, 0, 0, 0, None, 0),
+        Seen(partition=2, code=0, high_watermark=0, log_start=0, aborted=None, size=0),
     ]
 
 
@@ -365,7 +373,7 @@ def test_a_future_last_fetched_epoch_is_out_of_range(wire: Wire, topic: Topic) -
 def test_a_reader_beyond_the_end_of_its_epoch_is_told_where_it_ended(wire: Wire, topic: Topic) -> None:
     asked = fetch_partition(0, 9, last_fetched_epoch=0)
     (part,) = fetch(wire, topic, asked, max_wait_ms=LONG_MS, isolation_level=1)
-    assert seen(part) == Seen(0, 0, 3, 0, None, 0)
+    assert seen(part) == Seen(partition=0, code=0, high_watermark=3, log_start=0, aborted=None, size=0)
     assert (part.diverging_epoch.epoch, part.diverging_epoch.end_offset) == (0, 3)
 
 

@@ -48,7 +48,7 @@ def seen(part: ListOffsetsPartitionResponse) -> Seen:
 
 
 def refused(code: ErrorCode) -> Seen:
-    return Seen(-1, -1, -1, code)
+    return Seen(offset=-1, timestamp=-1, epoch=-1, code=code)
 
 
 def ask(

@@ -59,9 +59,11 @@ def ask(wire: Wire, *topics: TopicProduceData, version: int = 9) -> list[tuple[s
 def test_a_batch_lands_in_every_version(wire: Wire, version: int) -> None:
     topic = new_topic(wire)
     log_start = 0 if version >= 5 else -1
-    assert sent(wire, topic, make_batch([b"a", b"b"]), version, acks=1) == Outcome(0, 0, -1, log_start)
+    assert sent(wire, topic, make_batch([b"a", b"b"]), version, acks=1) == Outcome(
+        code=0, base_offset=0, append_time_ms=-1, log_start=log_start
+    )
     part = produce(wire, topic, BATCH, version=version)
-    assert outcome(part) == Outcome(0, 2, -1, log_start)
+    assert outcome(part) == Outcome(code=0, base_offset=2, append_time_ms=-1, log_start=log_start)
     assert (part.record_errors, part.error_message) == ([], None)
     assert fetch_one(wire, topic).high_watermark == 3
 
@@ -86,8 +88,12 @@ def test_several_partitions_are_answered_each(wire: Wire) -> None:
             TopicProduceData("absent", bytes(16), [PartitionProduceData(0, BATCH)]),
         )
     )
-    assert sorted(answer[topic.name]) == [Outcome(0, 0, -1, 0), Outcome(0, 0, -1, 0), Outcome(3)]
-    assert answer[other.name] == [Outcome(0, 0, -1, 0)]
+    assert sorted(answer[topic.name]) == [
+        Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0),
+        Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0),
+        Outcome(3),
+    ]
+    assert answer[other.name] == [Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0)]
     assert answer["absent"] == [Outcome(3)]
 
 
@@ -95,12 +101,20 @@ def test_a_partition_named_twice_gets_the_last_batch_and_one_answer(wire: Wire) 
     topic = new_topic(wire, 2)
     single = PartitionProduceData(0, BATCH)
     double = PartitionProduceData(0, make_batch([b"b", b"c"]))
-    assert ask(wire, TopicProduceData(topic.name, topic.id, [single, double])) == [(topic.name, [Outcome(0, 0, -1, 0)])]
+    assert ask(wire, TopicProduceData(topic.name, topic.id, [single, double])) == [
+        (topic.name, [Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0)])
+    ]
     assert fetch_one(wire, topic).high_watermark == 2
     first = TopicProduceData(topic.name, topic.id, [single])
     second = TopicProduceData(topic.name, topic.id, [PartitionProduceData(1, BATCH), double])
     ((name, parts),) = ask(wire, first, second)
-    assert (name, sorted(parts)) == (topic.name, [Outcome(0, 0, -1, 0), Outcome(0, 2, -1, 0)])
+    assert (name, sorted(parts)) == (
+        topic.name,
+        [
+            Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0),
+            Outcome(code=0, base_offset=2, append_time_ms=-1, log_start=0),
+        ],
+    )
     assert fetch_one(wire, topic).high_watermark == 4
     absent = TopicProduceData("absent", bytes(16), [single, double])
     assert ask(wire, absent) == [("absent", [Outcome(3)])]
@@ -178,7 +192,7 @@ TAKEN = {
 
 @pytest.mark.parametrize("name", TAKEN)
 def test_unusual_but_valid_records_are_accepted(wire: Wire, name: str) -> None:
-    assert sent(wire, new_topic(wire), TAKEN[name]) == Outcome(0, 0, -1, 0)
+    assert sent(wire, new_topic(wire), TAKEN[name]) == Outcome(code=0, base_offset=0, append_time_ms=-1, log_start=0)
 
 
 def test_topic_limits_on_size_and_timestamps_are_enforced(wire: Wire) -> None:
@@ -188,9 +202,13 @@ def test_topic_limits_on_size_and_timestamps_are_enforced(wire: Wire) -> None:
     segment = new_topic(wire, segment_bytes="1048576", max_message_bytes="3000000")
     assert sent(wire, segment, make_batch([b"x" * 1_100_000])) == Outcome(ErrorCode.RECORD_LIST_TOO_LARGE)
     past = new_topic(wire, message_timestamp_before_max_ms="1000")
-    assert sent(wire, past, BATCH) == Outcome(ErrorCode.INVALID_TIMESTAMP, -1, -1, 0)
+    assert sent(wire, past, BATCH) == Outcome(
+        ErrorCode.INVALID_TIMESTAMP, base_offset=-1, append_time_ms=-1, log_start=0
+    )
     stamped = new_topic(wire, message_timestamp_type="LogAppendTime")
-    assert sent(wire, stamped, make_batch(attributes=8)) == Outcome(ErrorCode.INVALID_TIMESTAMP, -1, -1, 0)
+    assert sent(wire, stamped, make_batch(attributes=8)) == Outcome(
+        ErrorCode.INVALID_TIMESTAMP, base_offset=-1, append_time_ms=-1, log_start=0
+    )
 
 
 def test_zstd_is_refused_before_version_7(wire: Wire, oracle: bool) -> None:
@@ -223,11 +241,11 @@ def numbered(producer: int, epoch: int, sequence: int, count: int = 1) -> bytes:
     return make_batch([b"v"] * count, sender=Sender(producer, epoch, sequence))
 
 
-OUT_OF_ORDER = Outcome(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1, -1, 0)
+OUT_OF_ORDER = Outcome(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, base_offset=-1, append_time_ms=-1, log_start=0)
 
 
 def appended(offset: int) -> Outcome:
-    return Outcome(0, offset, -1, 0)
+    return Outcome(code=0, base_offset=offset, append_time_ms=-1, log_start=0)
 
 
 def duplicate(offset: int) -> Outcome:
@@ -237,10 +255,10 @@ def duplicate(offset: int) -> Outcome:
 def test_sequences_follow_each_other(wire: Wire) -> None:
     topic = new_topic(wire)
     assert sent(wire, topic, numbered(1, 0, 7)) == appended(0), "an unknown producer begins anywhere"
-    assert sent(wire, topic, numbered(1, 0, 8, 2)) == appended(1)
+    assert sent(wire, topic, numbered(producer=1, epoch=0, sequence=8, count=2)) == appended(1)
     assert sent(wire, topic, numbered(1, 0, 12)) == OUT_OF_ORDER
-    assert sent(wire, topic, numbered(1, 0, 9, 2)) == OUT_OF_ORDER, "overlaps"
-    assert sent(wire, topic, numbered(1, 0, 8, 1)) == OUT_OF_ORDER, "half a duplicate"
+    assert sent(wire, topic, numbered(producer=1, epoch=0, sequence=9, count=2)) == OUT_OF_ORDER, "overlaps"
+    assert sent(wire, topic, numbered(producer=1, epoch=0, sequence=8, count=1)) == OUT_OF_ORDER, "half a duplicate"
     assert sent(wire, topic, numbered(1, 0, 10)) == appended(3)
 
 
@@ -260,7 +278,9 @@ def test_a_new_epoch_starts_at_sequence_zero_and_fences_the_old_one(wire: Wire) 
     assert sent(wire, topic, numbered(1, 3, 0)) == appended(0)
     assert sent(wire, topic, numbered(1, 4, 5)) == OUT_OF_ORDER, "a new epoch begins at 0"
     assert sent(wire, topic, numbered(1, 4, 0)) == appended(1)
-    assert sent(wire, topic, numbered(1, 3, 1)) == Outcome(ErrorCode.INVALID_PRODUCER_EPOCH, -1, -1, 0)
+    assert sent(wire, topic, numbered(1, 3, 1)) == Outcome(
+        ErrorCode.INVALID_PRODUCER_EPOCH, base_offset=-1, append_time_ms=-1, log_start=0
+    )
     assert sent(wire, topic, numbered(2, 0, 0)) == appended(2), "another producer"
 
 
@@ -268,9 +288,9 @@ def test_sequences_begin_again_at_0_within_a_batch_and_between_two(wire: Wire) -
     topic = new_topic(wire)
     last = (1 << 31) - 1
     assert sent(wire, topic, numbered(1, 0, last - 1)) == appended(0)
-    assert sent(wire, topic, numbered(1, 0, last, 3)) == appended(1)
+    assert sent(wire, topic, numbered(producer=1, epoch=0, sequence=last, count=3)) == appended(1)
     assert sent(wire, topic, numbered(1, 0, 2)) == appended(4)
-    assert sent(wire, topic, numbered(1, 0, last, 3)) == duplicate(1)
+    assert sent(wire, topic, numbered(producer=1, epoch=0, sequence=last, count=3)) == duplicate(1)
     assert sent(wire, topic, numbered(2, 0, last)) == appended(5)
     assert sent(wire, topic, numbered(2, 0, 0)) == appended(6)
 
@@ -281,7 +301,7 @@ def test_a_producer_of_old_events_is_not_forgotten(held: Held) -> None:
     assert sent(held.wire, topic, old) == appended(0)
     for _ in range(2):
         held.broker.on_loop(held.broker.broker.directories.housekeeping)
-    assert sent(held.wire, topic, old) == Outcome(0, 0, 1, 0)
+    assert sent(held.wire, topic, old) == Outcome(code=0, base_offset=0, append_time_ms=1, log_start=0)
 
 
 # -- acknowledgements
@@ -466,7 +486,9 @@ def test_a_version_conflict_uses_an_error_code_that_the_client_knows(
     topic = versioned
     first = versioned_batch([("a", 1), ("b", 1)], "id-1")
     assert sent(wire, topic, first, version).base_offset == 0
-    assert sent(wire, topic, first, version) == Outcome(0, 0, -1, 0)  # sent again
+    assert sent(wire, topic, first, version) == Outcome(
+        code=0, base_offset=0, append_time_ms=-1, log_start=0
+    )  # sent again
     part = produce(wire, topic, versioned_batch([("b", 2), ("a", 1)]), version=version)
     code = ErrorCode.INVALID_RECORD if version >= 8 else ErrorCode.POLICY_VIOLATION
     assert outcome(part) == Outcome(code, -1, -1, 0 if version >= 8 else -1)
@@ -481,7 +503,9 @@ def test_large_conditional_batches_are_checked_and_deduplicated_too(wire: Wire, 
     topic = versioned
     claims = [("a", version) for version in range(1, 101)]
     assert sent(wire, topic, versioned_batch(claims, "x", value=bytes(100))).code == 0
-    assert sent(wire, topic, versioned_batch(claims, "x", value=bytes(100))) == Outcome(0, 0, -1, 0)
+    assert sent(wire, topic, versioned_batch(claims, "x", value=bytes(100))) == Outcome(
+        code=0, base_offset=0, append_time_ms=-1, log_start=0
+    )
     assert sent(wire, topic, versioned_batch(claims, "y", value=bytes(100))).code == ErrorCode.INVALID_RECORD
     assert sent(wire, topic, versioned_batch([("a", 101)])).base_offset == 100
 

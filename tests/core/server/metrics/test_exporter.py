@@ -185,7 +185,7 @@ def test_keys_with_versions_are_counted(broker: InProcessBroker) -> None:
 
 def test_no_more_replicas_are_missed_than_a_partition_has() -> None:
     partition: Any = SimpleNamespace(log=SimpleNamespace(config=LogConfig(min_insync_replicas=2)))
-    alone = PartitionImage(1, 0, 0, (1,), (1,))
+    alone = PartitionImage(leader=1, leader_epoch=0, partition_epoch=0, replicas=(1,), isr=(1,))
     assert (under_min_isr((partition, alone)), at_min_isr((partition, alone))) == (False, True)
     two = alone._replace(replicas=(1, 2))
     assert (under_min_isr((partition, two)), at_min_isr((partition, two))) == (True, False)
@@ -197,8 +197,27 @@ def test_no_more_replicas_are_missed_than_a_partition_has() -> None:
 def test_only_a_replica_that_the_balancer_adds_may_be_out_of_sync(
     goal: int, isr: tuple[int, ...], expected: bool
 ) -> None:
-    move = LastMove(goal, "", 0, (1, 2), (1, 3), 0, 0, False, MoveState.RUNNING)
-    state = PartitionImage(1, 0, 0, (1, 3, 2), isr, adding=(3,), removing=(2,), last_move=move)
+    move = LastMove(
+        goal,
+        reason="",
+        started_ms=0,
+        before=(1, 2),
+        after=(1, 3),
+        size=0,
+        traffic=0,
+        is_pinned=False,
+        state=MoveState.RUNNING,
+    )
+    state = PartitionImage(
+        leader=1,
+        leader_epoch=0,
+        partition_epoch=0,
+        replicas=(1, 3, 2),
+        isr=isr,
+        adding=(3,),
+        removing=(2,),
+        last_move=move,
+    )
     partition: Any = None
     assert exporter.under_replicated((partition, state)) is expected
 

@@ -44,7 +44,12 @@ def position(index: int, offset: int, lag: int | None, topic_id: bytes = b"t") -
     log = SimpleNamespace(offline=False, earliest_offset=0, start_offset=0, end_offset=1000)
     replica = cast(Any, SimpleNamespace(closed=False, log=log))
     return GroupOffset(
-        'consumergroup="g",topic="t"', index, offset, lag, MetricsPartition("t", topic_id, index), replica
+        labels='consumergroup="g",topic="t"',
+        number=index,
+        offset=offset,
+        lag=lag,
+        place=MetricsPartition("t", topic_id, index),
+        replica=replica,
     )
 
 

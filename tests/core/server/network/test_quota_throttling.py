@@ -47,7 +47,9 @@ class Asking:
         begun = self.ctx.client(self.quotas).begin(request, size, 0)
         if begun is None:
             return answer
-        return apply_quotas(self.ctx, self.quotas, endpoint(request), answer, begun, self.muted_ms.append)
+        return apply_quotas(
+            self.ctx, self.quotas, endpoint=endpoint(request), answer=answer, begun=begun, mute=self.muted_ms.append
+        )
 
 
 def endpoint(request: Any) -> ApiEndpoint:

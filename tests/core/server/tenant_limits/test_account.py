@@ -49,7 +49,9 @@ class Cluster:
 
     def started(self, id: int, incarnation: str) -> TenantLimiter:
         disk = cast("Any", self.disks[id])
-        return TenantLimiter(CONFIG, self.clock, lambda: self.image, disk, (id, incarnation), self._send)
+        return TenantLimiter(
+            CONFIG, self.clock, _image=lambda: self.image, _meter=disk, identity=(id, incarnation), send=self._send
+        )
 
     def _send(self, id: int, _purpose: str, request: Any, then: Callable[[Any], None], _timeout_ms: int) -> None:
         report = self.limiters[id].exchange.report(request.resources[0].resource_name)

@@ -36,7 +36,11 @@ def test_healing_cancels_the_moves_for_balance_that_hold_its_slots(goal, is_canc
     requested = []
     moves = Moves(SimpleNamespace(latest=image, reassign=lambda targets, **_: requested.extend(targets)), clock=None)
     moves.adopt(image)
-    moves.planned.append(PartitionMove("lost", 0, (1, 3), (1, 2), Goal.EVACUATION, "broker 3 is gone"))
+    moves.planned.append(
+        PartitionMove(
+            topic="lost", partition=0, before=(1, 3), after=(1, 2), goal=Goal.EVACUATION, reason="broker 3 is gone"
+        )
+    )
     moves.start(BalancerConfig(moves_max=1))
     assert [(target.topic, target.replicas) for target in requested] == [("t", None)] * is_cancelled
 
@@ -49,7 +53,10 @@ def test_only_healing_has_its_own_slots_beside_moves_for_disks_and_internal_topi
     requested = []
     moves = Moves(SimpleNamespace(latest=image, reassign=lambda targets, **_: requested.extend(targets)), clock=None)
     moves.adopt(image)
-    moves.planned.extend(PartitionMove("other", index, (1, 3), (1, 2), planned, "why") for index in range(2))
+    moves.planned.extend(
+        PartitionMove(topic="other", partition=index, before=(1, 3), after=(1, 2), goal=planned, reason="why")
+        for index in range(2)
+    )
     moves.start(limits)
     assert [(topic, index, list(replicas)) for topic, index, replicas, _ in requested] == started
 

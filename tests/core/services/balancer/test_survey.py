@@ -23,7 +23,15 @@ GONE = BrokerState.GONE
 
 def surveyed(image, states=None, reports=None, *, now_ms=STARTED_MS, **settings):
     states = dict.fromkeys(image.brokers, BrokerState.ACTIVE) | (states or {})
-    survey = Survey(image, BalancerConfig(**settings), states, reports or {}, {CONSUMER_OFFSETS: 2}, False, now_ms)
+    survey = Survey(
+        image,
+        config=BalancerConfig(**settings),
+        states=states,
+        reports=reports or {},
+        factors={CONSUMER_OFFSETS: 2},
+        side_by_side=False,
+        wall_ms=now_ms,
+    )
     list(survey.scan())
     return survey
 

@@ -215,7 +215,7 @@ def test_a_local_tenant_gets_no_topics_and_no_readers_from_a_source_that_lacks_i
     old, new = site(), site()
     new.add_tenant("sales")
     for name in ("orders", "sales.secret"):
-        Admin(old.root).create_unless_exists(name, 1, 1, {})
+        Admin(old.root).create_unless_exists(name, partitions=1, replication_factor=1, configs={})
     rights = "ann read on topic *", "bo read on topic sales.own", "sales/eve alter on cluster"
     create_acls(old.root, parse("\n".join(f"allow User:{right}" for right in rights)))
     start_mirror(new.root, old.server.bootstrap)
@@ -254,7 +254,7 @@ def test_a_promoted_mirror_gives_a_new_tenant_no_topics_of_others(site, is_from_
         stored = mirror_settings(brokers, NAME)
     if is_from_other_mirror:
         other = site()
-        Admin(other.root).create_unless_exists("red.secret", 1, 1, {})
+        Admin(other.root).create_unless_exists("red.secret", partitions=1, replication_factor=1, configs={})
         start_mirror(new.root, other.server.bootstrap, name="other")
         wait_until_caught_up(new.root, name="other")
         promote_mirror(new.root, name="other")
@@ -269,7 +269,7 @@ def test_a_promoted_mirror_gives_a_new_tenant_no_topics_of_others(site, is_from_
 def test_a_reader_notices_a_copy_and_each_forced_promotion_in_a_chain(site):
     source = site()
     epochs = {}
-    Admin(source.root).create_unless_exists("orders", 1, 1, {})
+    Admin(source.root).create_unless_exists("orders", partitions=1, replication_factor=1, configs={})
     create_acls(source.root, parse("allow User:ANONYMOUS read on topic orders"))
     for is_last in (False, True):
         target = site({"super.users": f"User:{ROOT}"} if is_last else {})
@@ -290,7 +290,7 @@ def test_a_team_is_told_why_it_cannot_write_and_gets_its_subjects_acls(site, tmp
     old = site()
     new = site()
     for name in ("orders", "_schemas"):
-        Admin(old.root).create_unless_exists(name, 1, 1, {})
+        Admin(old.root).create_unless_exists(name, partitions=1, replication_factor=1, configs={})
     rights = parse("allow User:ann write on topic orders\nallow User:ann read on topic co/price.proto")
     create_acls(old.root, [*rights, *parse("allow User:ann create on topic prefixed other-")])
     new.add_tenant("red")

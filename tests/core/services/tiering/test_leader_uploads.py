@@ -33,7 +33,17 @@ def test_only_segments_below_the_last_stable_offset_are_uploaded(last_stable_off
     def result_of(job):
         if isinstance(job, CommitManifest):
             return job.manifest, "version"
-        return RemoteSegment(job.source.name, job.source.base_offset, job.source.end_offset, 1, 1, 1, 1, 7, "id")
+        return RemoteSegment(
+            job.source.name,
+            job.source.base_offset,
+            job.source.end_offset,
+            size=1,
+            max_timestamp=1,
+            uploaded_ms=1,
+            index_crc32c=1,
+            anchor=7,
+            producers_of="id",
+        )
 
     jobs = uploads.write(manifest, None, Claim("cluster", 1, "", encrypted=False))
     result = None

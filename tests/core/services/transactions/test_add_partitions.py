@@ -112,7 +112,7 @@ def test_a_failed_verification_request_maps_to_its_error_code(outcome: Any, code
 def test_a_marker_that_came_while_a_batch_waited_is_seen() -> None:
     producers = ProducerStateManager()
     assert not ended_since(producers, CALLER, None)
-    producers.replay_txn_begin(7, 1, 10, 0)
+    producers.replay_txn_begin(producer_id=7, epoch=1, base_offset=10, timestamp=0)
     known = producers.transactions[7]
     assert not ended_since(producers, CALLER, None), "another batch has begun it"
     producers.replay_txn_end(7, 1, EndTxnMarker(11, 5))

@@ -29,7 +29,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.wire.simple_requests import fetch_one, new_topic
 from tests.support.wire.transactional_producer import Producer
 
-MARKER = TxnMarker(7, 0, True, 3)
+MARKER = TxnMarker(producer_id=7, epoch=0, commit=True, coordinator_epoch=3)
 
 
 def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:

@@ -96,7 +96,10 @@ def test_repartitioned_parts_round_trip_in_their_known_format() -> None:
     records = list(form.encode(parts))
     assert form.decode(value for _, value in records).rows() == parts.rows()
     assert records[0][0] == '["ü",-5]'.encode()
-    assert encode_join_record(JoinRecord(1, b"x", 2, 3, 4)) == b"\x95\x01\xc4\x01x\x02\x03\x04"
+    assert (
+        encode_join_record(JoinRecord(stream_time=1, value=b"x", timestamp=2, partition=3, offset=4))
+        == b"\x95\x01\xc4\x01x\x02\x03\x04"
+    )
 
 
 def test_times_wait_for_partitions_that_were_added() -> None:

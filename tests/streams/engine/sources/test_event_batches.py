@@ -54,33 +54,77 @@ class Column(NamedTuple):
 
 
 COLUMNS = {
-    "id": Column("INTEGER", int, "long", "", [0, -7, 2**31 - 1], [2**31]),
-    "name": Column("TEXT", str, "string", "", ["", 'ž"\n', "7"], [r"\N", PLACEHOLDER]),
+    "id": Column(sql="INTEGER", python=int, avro="long", semantic="", usual=[0, -7, 2**31 - 1], odd=[2**31]),
+    "name": Column(
+        sql="TEXT", python=str, avro="string", semantic="", usual=["", 'ž"\n', "7"], odd=[r"\N", PLACEHOLDER]
+    ),
     "token": Column(
-        "UUID", UUID, "string", "Uuid", [str(UUID(int=171)), str(UUID(int=0))], ["x", str(UUID(int=10)).upper()]
+        sql="UUID",
+        python=UUID,
+        avro="string",
+        semantic="Uuid",
+        usual=[str(UUID(int=171)), str(UUID(int=0))],
+        odd=["x", str(UUID(int=10)).upper()],
     ),
-    "day": Column("DATE", date, "int", "Date", [0, -719162, 20000], [2146033979, -719163]),
-    "price": Column("DECIMAL(6,2)", Decimal, "bytes", "Decimal", [b"\0", b"\xff", b"\1\2"], [b"", b"\1" * 60]),
+    "day": Column(
+        sql="DATE", python=date, avro="int", semantic="Date", usual=[0, -719162, 20000], odd=[2146033979, -719163]
+    ),
+    "price": Column(
+        sql="DECIMAL(6,2)",
+        python=Decimal,
+        avro="bytes",
+        semantic="Decimal",
+        usual=[b"\0", b"\xff", b"\1\2"],
+        odd=[b"", b"\1" * 60],
+    ),
     "tax": Column(
-        "DECIMAL(6,2)", Decimal, "string", "", ["0.00", "-1.5", "1.0E+2"], ["-0.00", "NaN", "1234", "0.001", "."]
+        sql="DECIMAL(6,2)",
+        python=Decimal,
+        avro="string",
+        semantic="",
+        usual=["0.00", "-1.5", "1.0E+2"],
+        odd=["-0.00", "NaN", "1234", "0.001", "."],
     ),
-    "fee": Column("DECIMAL(6,2)", Decimal, "double", "", [-0.0, 1.25], [0.125, 1e16]),
+    "fee": Column(
+        sql="DECIMAL(6,2)", python=Decimal, avro="double", semantic="", usual=[-0.0, 1.25], odd=[0.125, 1e16]
+    ),
     "weight": Column(
-        "DOUBLE", float, "double", "", [-0.0, 0.1, 0.1 + 0.2, 1e-5, 1e-6, 1e15, 1e16], [float("nan"), float("inf")]
+        sql="DOUBLE",
+        python=float,
+        avro="double",
+        semantic="",
+        usual=[-0.0, 0.1, 0.1 + 0.2, 1e-5, 1e-6, 1e15, 1e16],
+        odd=[float("nan"), float("inf")],
     ),
-    "paid": Column("BOOLEAN", bool, "boolean", "", [True, False], []),
-    "at": Column("TIMESTAMP", datetime, "long", "MicroTimestamp", [-1, START * 1000], [2**63 - 1]),
-    "exact": Column("TIMESTAMP_MS", datetime, "long", "NanoTimestamp", [0, 10**6], [1, 1000]),
+    "paid": Column(sql="BOOLEAN", python=bool, avro="boolean", semantic="", usual=[True, False], odd=[]),
+    "at": Column(
+        sql="TIMESTAMP",
+        python=datetime,
+        avro="long",
+        semantic="MicroTimestamp",
+        usual=[-1, START * 1000],
+        odd=[2**63 - 1],
+    ),
+    "exact": Column(
+        sql="TIMESTAMP_MS", python=datetime, avro="long", semantic="NanoTimestamp", usual=[0, 10**6], odd=[1, 1000]
+    ),
     "zoned": Column(
-        "TIMESTAMPTZ",
-        datetime,
-        "string",
-        "ZonedTimestamp",
-        ["2026-01-02T03:04:05.1234567Z"],
-        ["2026-01-02T03:04:05+01:00", "2026-01-02T03:04:05", "20260102"],
+        sql="TIMESTAMPTZ",
+        python=datetime,
+        avro="string",
+        semantic="ZonedTimestamp",
+        usual=["2026-01-02T03:04:05.1234567Z"],
+        odd=["2026-01-02T03:04:05+01:00", "2026-01-02T03:04:05", "20260102"],
     ),
-    "due": Column("DATE", date, "string", "", ["2026-02-28"], ["2026-02-30"]),
-    "notes": Column("JSON", dict, "string", "Json", ['{"a": 1.50}', "{}"], ["null", "{", PLACEHOLDER]),
+    "due": Column(sql="DATE", python=date, avro="string", semantic="", usual=["2026-02-28"], odd=["2026-02-30"]),
+    "notes": Column(
+        sql="JSON",
+        python=dict,
+        avro="string",
+        semantic="Json",
+        usual=['{"a": 1.50}', "{}"],
+        odd=["null", "{", PLACEHOLDER],
+    ),
 }
 ODD_JSON = [None, True, 1, 2**70, Decimal("1e999"), Decimal("2.0"), "AQ", "AQ=A", [PLACEHOLDER], {"a": 1}]
 

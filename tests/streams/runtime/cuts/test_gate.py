@@ -29,7 +29,9 @@ class Session:
     def fetch(self, partition, end, markers=()):
         position = self.fetched[partition]
         offsets = [offset for offset in range(position, end) if offset not in markers]
-        data = b"".join(build_batch([Record(offset, 0, None, b"")], base_offset=offset) for offset in offsets)
+        data = b"".join(
+            build_batch([Record(offset, timestamp=0, key=None, value=b"")], base_offset=offset) for offset in offsets
+        )
         self.gate.hold(FetchedPartition(*partition, position, end, list(read_batches(data)), end))
         self.fetched[partition] = end
 

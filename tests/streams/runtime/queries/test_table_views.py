@@ -94,7 +94,9 @@ def test_the_history_of_a_sliding_window_is_filtered_by_time(program: tuple[App,
 
 def test_another_process_reads_the_same_query(program: tuple[App, TestDriver]) -> None:
     table = queried_tables(program[0].plan())["pairs"]
-    query = RowQuery(("ü&", 1), ("a",), ("b", 2), None, 0, 5, "n", 3, ascending=True)
+    query = RowQuery(
+        key=("ü&", 1), start=("a",), stop=("b", 2), window=None, since=0, until=5, by="n", first=3, ascending=True
+    )
     assert parse_query(parameters_of(query, table), table) == query
 
 

@@ -34,7 +34,14 @@ class ColumnType(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
 def type_of(column: Column) -> ColumnType:
     """Return the type of a column from the catalog or the binlog."""
     size = column.length if column.type in _SIZED or column.scale is not None else 0
-    return ColumnType(column.type, column.nullable, size or 0, column.scale or 0, column.unsigned, column.members)
+    return ColumnType(
+        name=column.type,
+        nullable=column.nullable,
+        size=size or 0,
+        scale=column.scale or 0,
+        unsigned=column.unsigned,
+        members=column.members,
+    )
 
 
 def declared_type(tokens: Tokens) -> ColumnType:

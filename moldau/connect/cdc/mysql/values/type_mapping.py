@@ -231,8 +231,7 @@ def _dated(settings: BinlogSettings, column: Column) -> Mapped:
     elif mode in _DATETIMES or (column.length or 0) > 3:
         schema, finish = _DATETIMES.get(mode, _DATETIMES["microseconds"])
     else:
-        schema = schemas.TIMESTAMP
-        finish = lambda micros: micros // 1000
+        schema, finish = schemas.TIMESTAMP, lambda micros: micros // 1000
 
     def convert(value: Moment) -> Any:
         year, month, day, micros = value

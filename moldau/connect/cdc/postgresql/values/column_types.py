@@ -73,18 +73,25 @@ def _shape(name: str, fields: dict[str, Schema]) -> Schema:
     return schemas.semantic_struct(f"data.geometry.{name}", f"Geometry ({name.upper()})", **fields)
 
 
-_BOOLEAN = ColumnType(schemas.BOOLEAN, lambda text: text in (b"t", b"true", b"1"), "boolean", b"f", 1, 0)
+_BOOLEAN = ColumnType(
+    schema=schemas.BOOLEAN,
+    parse=lambda text: text in (b"t", b"true", b"1"),
+    form="boolean",
+    zero=b"f",
+    length=1,
+    scale=0,
+)
 _SPARSE_FIELDS = {"dimensions": schemas.INT16, "vector": Schema("map", keys=schemas.INT16, items=schemas.DOUBLE)}
 _SPARSE_VECTOR = schemas.semantic_struct("data.SparseDoubleVector", "Sparse double vector", **_SPARSE_FIELDS)
 _HSTORE_MAP = Schema("map", keys=schemas.STRING, items=schemas.optional(schemas.STRING))
 _FIXED = {
     "bool": _BOOLEAN,
-    "int2": ColumnType(schemas.INT16, int, "integer", b"0", 5, 0),
-    "int4": ColumnType(schemas.INT32, int, "integer", b"0", 10, 0),
-    "int8": ColumnType(schemas.INT64, int, "integer", b"0", 19, 0),
-    "oid": ColumnType(schemas.INT64, int, "integer", b"0", 10, 0),
-    "float4": ColumnType(schemas.FLOAT, float, "", b"0", 8, 8),
-    "float8": ColumnType(schemas.DOUBLE, float, "", b"0", 17, 17),
+    "int2": ColumnType(schema=schemas.INT16, parse=int, form="integer", zero=b"0", length=5, scale=0),
+    "int4": ColumnType(schema=schemas.INT32, parse=int, form="integer", zero=b"0", length=10, scale=0),
+    "int8": ColumnType(schema=schemas.INT64, parse=int, form="integer", zero=b"0", length=19, scale=0),
+    "oid": ColumnType(schema=schemas.INT64, parse=int, form="integer", zero=b"0", length=10, scale=0),
+    "float4": ColumnType(schema=schemas.FLOAT, parse=float, form="", zero=b"0", length=8, scale=8),
+    "float8": ColumnType(schema=schemas.DOUBLE, parse=float, form="", zero=b"0", length=17, scale=17),
     **dict.fromkeys(("char", "name", "citext", "inet", "cidr", "macaddr", "macaddr8"), _text(schemas.STRING)),
     **{f"{kind}range": _text(schemas.STRING) for kind in ("int4", "int8", "num", "ts", "tstz", "date")},
     **dict.fromkeys(("json", "jsonb"), _text(schemas.JSON, b"{}")),
@@ -194,7 +201,12 @@ class ColumnTypes:
                 return mapping._replace(zero=b"1970-01-01 00:00:00", length=29, scale=digits)
             case "timestamptz":
                 return ColumnType(
-                    schemas.ZONED_TIMESTAMP, partial(_zoned, digits), "zoned", b"1970-01-01 00:00:00+00", 35, digits
+                    schema=schemas.ZONED_TIMESTAMP,
+                    parse=partial(_zoned, digits),
+                    form="zoned",
+                    zero=b"1970-01-01 00:00:00+00",
+                    length=35,
+                    scale=digits,
                 )
         return None
 
@@ -215,7 +227,7 @@ class ColumnTypes:
             return convert(number if unit is None else number.quantize(unit, context=_ROUNDING))
 
         form = "decimal" if schema.type == "decimal" and scale is not None and scale >= 0 else ""
-        return ColumnType(schema, parse, form, b"0", precision or 0, scale)
+        return ColumnType(schema, parse, form, zero=b"0", length=precision or 0, scale=scale)
 
     def _money(self) -> ColumnType:
         """Return the field schema and parser of the type `money`."""

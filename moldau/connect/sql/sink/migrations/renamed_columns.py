@@ -117,7 +117,13 @@ class RenamedColumns:
         if snapshot is not None and self._garbled(self._tables.get(name), migrations, fields):
             fields = _fields([record for record in renamed if _is_row_of(record, snapshot)], are_envelopes)
             if self._garbled(self._tables.get(name), migrations, fields):
-                raise NeedsMigration(partial(self._take_back, name, _Batch(fields, (), records[-1].origin.topic, True)))
+                raise NeedsMigration(
+                    partial(
+                        self._take_back,
+                        name,
+                        _Batch(fields, former_names=(), topic=records[-1].origin.topic, is_read_again=True),
+                    )
+                )
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed

@@ -82,7 +82,7 @@ class SchemaSync:
         self._checkpoint_due_ms = 0
         self._completed_check: str | None = None
         self._decided_for: tuple[object, ...] = ()  # the inputs from which the next two fields were computed
-        self._selected = SelectedSchemas({}, [], [], [], [])
+        self._selected = SelectedSchemas(entries={}, kept=[], needed=[], withheld=[], suspected=[])
         self._subject_names: list[str] = []
 
     def _run(self) -> Steps[list[MirrorProblem]]:

@@ -46,12 +46,12 @@ class Comoment:
         fine, coarse = (state, other) if state.bits >= other.bits else (other, state)
         shift = fine.bits - coarse.bits
         return ProductSums(
-            fine.rows + coarse.rows,
-            fine.not_finite + coarse.not_finite,
-            fine.bits,
-            fine.x + (coarse.x << shift),
-            fine.y + (coarse.y << shift),
-            fine.xy + (coarse.xy << 2 * shift),
+            rows=fine.rows + coarse.rows,
+            not_finite=fine.not_finite + coarse.not_finite,
+            bits=fine.bits,
+            x=fine.x + (coarse.x << shift),
+            y=fine.y + (coarse.y << shift),
+            xy=fine.xy + (coarse.xy << 2 * shift),
         )
 
     def result(self, state: ProductSums) -> float | None:
@@ -76,4 +76,4 @@ def _sums_of(value: float | Sequence[float], sign: int) -> ProductSums:
     y, y_unit = second.as_integer_ratio()
     unit = max(x_unit, y_unit)
     x, y = x * (unit // x_unit), y * (unit // y_unit)
-    return ProductSums(sign, 0, unit.bit_length() - 1, sign * x, sign * y, sign * x * y)
+    return ProductSums(rows=sign, not_finite=0, bits=unit.bit_length() - 1, x=sign * x, y=sign * y, xy=sign * x * y)

@@ -112,7 +112,15 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     options = JoinOptions(match.guarded(on), right_on, node.kind, name=translation.step_name("join"), grace=grace)
     steps = (left.stream._step, right.stream._step)
     register = left.stream._register
-    step = add_asof_join(steps, options, (by, right_by), register, order.operator, history, has_proven_times=True)
+    step = add_asof_join(
+        steps,
+        options,
+        by=(by, right_by),
+        register=register,
+        comparison=order.operator,
+        history=history,
+        has_proven_times=True,
+    )
     stream = Stream(step, register)
     if is_timed:
         if match.equalities:

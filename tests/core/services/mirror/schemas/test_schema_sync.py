@@ -36,7 +36,7 @@ def sites(tmp_path):
     ):
         source = Connection.build(old.bootstrap, "")
         Admin(source).create_unless_exists("_schemas", 1, 1, {"cleanup.policy": "compact"})
-        Admin(source).create_unless_exists("orders", 1, 1, {})
+        Admin(source).create_unless_exists("orders", partitions=1, replication_factor=1, configs={})
         create_tenant(Connection.build(new.bootstrap, ""), "red")
 
         def write(topic, *records):

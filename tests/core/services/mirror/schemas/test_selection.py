@@ -119,9 +119,11 @@ def test_a_schema_that_the_source_has_deleted_stays_as_soft_deleted():
 
 def test_ids_are_read_from_prefixes_and_headers_but_not_from_longs():
     guid = uuid.UUID(int=5)
-    record = Record(0, 0, None, prefix(3) + b"x", ((VALUE_HEADER, b"\1" + guid.bytes),))
+    record = Record(
+        offset=0, timestamp=0, key=None, value=prefix(3) + b"x", headers=((VALUE_HEADER, b"\1" + guid.bytes),)
+    )
     assert list(schema_ids(record)) == [3, str(guid)]
-    assert list(schema_ids(Record(0, 0, None, (7 << 24).to_bytes(8)))) == []
+    assert list(schema_ids(Record(offset=0, timestamp=0, key=None, value=(7 << 24).to_bytes(8)))) == []
 
 
 def selection_for_key(key, held):
@@ -176,6 +178,8 @@ def test_the_stored_checkpoint_is_read_only_by_its_own_mirror():
     key = b'{"keytype":"NOOP","subject":"moldau.mirror","magic":0}'
     value = b'{"created_ms":5,"source_offset":9,"start_offset":4,"used_ids":[7,"g"],"positions":[["orders",0,120]]}'
     log = replayed([(key, value)])
-    assert SelectionCheckpoint.of(log, 5) == SelectionCheckpoint(5, 9, 4, (7, "g"), (("orders", 0, 120),))
+    assert SelectionCheckpoint.of(log, 5) == SelectionCheckpoint(
+        created_ms=5, source_offset=9, start_offset=4, used_ids=(7, "g"), positions=(("orders", 0, 120),)
+    )
     assert SelectionCheckpoint.of(log, 6) == SelectionCheckpoint(6, source_offset=1)
     assert SelectionCheckpoint.of(replayed([(key, b'{"created_ms":5,"key_ids":[2]}')]), 5).key_ids == (2,)
