@@ -53,7 +53,9 @@ class Reader:
     """The state that a page's samples share. `resources` is an ExitStack that stops the page's servers."""
 
     def __init__(self, shell, resources, *, pictures=False):
-        self._shell, self._resources, self._pictures = shell, resources, pictures
+        self._shell = shell
+        self._resources = resources
+        self._pictures = pictures
         self._module = sys.modules["sample"] = ModuleType("sample")
         self._loop = asyncio.new_event_loop()
         self._mode = self._printed = ""
@@ -89,7 +91,8 @@ class Reader:
 
     def _block(self, example):
         language, title, source = (example.parsed[key] for key in ("language", "title", "source"))
-        mode, self._mode = self._mode, ""
+        mode = self._mode
+        self._mode = ""
         if mode == "skip" or (language in FRAGMENTS and not title):
             check_fragment(language, source)
         elif title == "Output":

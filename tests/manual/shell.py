@@ -50,7 +50,9 @@ class Job:
     """One run of a command."""
 
     def __init__(self, command, log):
-        self.command, self.log, self.saved_environment = command, log, log.with_suffix(".env")
+        self.command = command
+        self.log = log
+        self.saved_environment = log.with_suffix(".env")
         with log.open("wb") as output:
             self.process = subprocess.Popen(
                 ["bash", "-c", PRELUDE + command.text, self.saved_environment],
@@ -78,13 +80,16 @@ class Shell:
 
     def __init__(self, logs: Path, *, verbose=False):
         self.background = []
-        self._logs, self._verbose, self._jobs = logs, verbose, []
+        self._logs = logs
+        self._verbose = verbose
+        self._jobs = []
 
     def run(self, command, *, fails=False, repeat=False):
         deadline = time.monotonic() + PATIENCE_S
         while True:
             job = self._start(command)
-            status, missing = job.wait(), job.missing_line()
+            status = job.wait()
+            missing = job.missing_line()
             if bool(status) == fails and missing is None:
                 break
             problem = f"exit code {status}" + (f", and no line {missing!r}" if missing else "")

@@ -52,7 +52,8 @@ LONG_ENTRY = "- `wait` (default `1`): The number of seconds to wait for the brok
 
 
 def test_only_a_long_and_identical_description_becomes_a_link():
-    other_default, short = LONG_ENTRY.replace("1", "2"), "- `n`: The count."
+    other_default = LONG_ENTRY.replace("1", "2")
+    short = "- `n`: The count."
     start = f"## `A.b`\n{LONG_ENTRY}\n{short}\n## C\n{other_default}\n{short}\n## D\n"
     assert Repeats().linked(start + LONG_ENTRY, "") == start + "- `wait`: see [`A.b`](#ab)."
 
@@ -63,7 +64,8 @@ def test_names_with_the_same_description_share_an_entry():
 
 
 def test_an_option_of_all_subcommands_is_listed_under_their_group():
-    wait, force = click.Option(["--wait"], help="Seconds."), click.Option(["--force"], help="At once.")
+    wait = click.Option(["--wait"], help="Seconds.")
+    force = click.Option(["--force"], help="At once.")
     commands = [click.Command("start", params=[wait]), click.Command("stop", params=[wait, force])]
     text = command_reference(click.Group(commands=[click.Group("job", commands)]))
     assert re.findall(r"moldau .*|--\w+", text) == [
@@ -76,7 +78,8 @@ def test_an_option_of_all_subcommands_is_listed_under_their_group():
 
 
 def test_a_common_argument_is_described_once_and_another_meaning_stays():
-    usual, other = "**Arguments:**\n\n- `n`: The count.\n\n", "**Arguments:**\n\n- `n`: The rank.\n\n"
+    usual = "**Arguments:**\n\n- `n`: The count.\n\n"
+    other = "**Arguments:**\n\n- `n`: The rank.\n\n"
     assert with_common_arguments(5 * usual + other).endswith(f"argument.\n\n- `n`: The count.\n\n{other}")
 
 

@@ -34,7 +34,8 @@ def site(tmp_path_factory):
 
 def test_the_search_finds_a_setting_and_pages_fit_a_phone(site):
     with Chromium() as chromium, chromium.tab() as tab:
-        page, requested = tab.page, []
+        page = tab.page
+        requested = []
         page.set_default_timeout(180_000)  # the browser builds the search index
         page.on("request", lambda request: requested.append(request.url))
         page.goto(f"{site}/?q=pk.mode")

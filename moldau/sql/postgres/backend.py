@@ -90,13 +90,15 @@ class Rows(msgspec.Struct, omit_defaults=True):
 
     def take(self, count: int) -> Rows:
         """Remove up to `count` rows from the start, and return them."""
-        count, end = min(count, self.count), 0
+        count = min(count, self.count)
+        end = 0
         if count == self.count:
             end = len(self.messages)
         else:
             for _ in range(count):
                 end += 1 + int.from_bytes(self.messages[end + 1 : end + 5])
-        taken, self.messages = self.messages[:end], self.messages[end:] or _NO_MESSAGES
+        taken = self.messages[:end]
+        self.messages = self.messages[end:] or _NO_MESSAGES
         self.count -= count
         return Rows(self.columns, self.types, count, taken)
 

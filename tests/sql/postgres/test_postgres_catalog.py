@@ -24,7 +24,8 @@ class Session:
     """Runs queries, and records which topics they open. Opening the topic `broken` fails."""
 
     def __init__(self, bootstrap):
-        self.topics, self.opened = Topics(bootstrap), []
+        self.topics = Topics(bootstrap)
+        self.opened = []
         limits = sql.Limits(is_locked=True, threads=1)
         connection = Connection.build(bootstrap, "", "", {})
         self.database = sql.Database(connection, limits=limits, masks=self._open, views_as_tables=True)

@@ -55,8 +55,11 @@ def test_psql_lists_and_describes(url, version):
     for command in (r"\dt", r"\d"):
         assert psql(command).splitlines()[2:-1] == [f"public|{name}|table|ada" for name in TABLES]
     assert psql(r"\d totals").splitlines()[2:] == [
-        *("shop|text|||", "day|date|||", "total|numeric(12,2)|||"),
-        *("Indexes:", '    "totals_pkey" PRIMARY KEY, btree (shop, day)'),
+        "shop|text|||",
+        "day|date|||",
+        "total|numeric(12,2)|||",
+        "Indexes:",
+        '    "totals_pkey" PRIMARY KEY, btree (shop, day)',
     ]
     assert "sold|timestamp with time zone|" in psql(r"\d+ public.sal*")
     assert "Page|text|" in psql(r'\d "web.json"')
@@ -75,7 +78,8 @@ def test_sqlalchemy_reflects_tables(engine):
     metadata = sqlalchemy.MetaData()
     metadata.reflect(engine, views=True)
     assert sorted(metadata.tables) == TABLES
-    totals, sales = metadata.tables["totals"], metadata.tables["sales"]
+    totals = metadata.tables["totals"]
+    sales = metadata.tables["sales"]
     assert [f"{column.name} {column.type}" for column in totals.c] == ["shop TEXT", "day DATE", "total NUMERIC(12, 2)"]
     assert [column.name for column in totals.primary_key] == ["shop", "day"]
     assert sales.c.sold.type.timezone
@@ -101,11 +105,23 @@ def test_pgjdbc_reads_metadata_and_runs_a_prepared_statement(url):
     lines = foreign.run("pgjdbc", f"jdbc:{url.replace('ada@', '')}?user=ada").splitlines()
     assert {"type int8 -5", "type numeric 2", "type _text 2003"} <= set(lines)
     assert [line for line in lines if not line.startswith("type ")] == [
-        *("catalog moldau", "schema information_schema", "schema pg_catalog", "schema public"),
+        "catalog moldau",
+        "schema information_schema",
+        "schema pg_catalog",
+        "schema public",
         *(f"table {name}" for name in TABLES),
-        *("column shop text 2147483647 0", "column day date 13 0", "column total numeric 12 2", "escaped _offset"),
-        *("key shop 1", "key day 2", "index shop", "index day"),
-        *("parameter date", "result shop text", "result day date", "result total numeric"),
+        "column shop text 2147483647 0",
+        "column day date 13 0",
+        "column total numeric 12 2",
+        "escaped _offset",
+        "key shop 1",
+        "key day 2",
+        "index shop",
+        "index day",
+        "parameter date",
+        "result shop text",
+        "result day date",
+        "result total numeric",
         *["row north 2026-05-04 3.75"] * 7,
     ]
 

@@ -30,7 +30,9 @@ class FakeBackend:
         self.column = ("n", "INTEGER")
         self.warnings = []
         self.requests = None
-        self.logins, self.jobs, self.cancelled = [], [], []
+        self.logins = []
+        self.jobs = []
+        self.cancelled = []
 
     def needs_password(self):
         return bool(self.password)
@@ -50,7 +52,8 @@ class FakeBackend:
 
     def run(self, login, job, is_cancelled, timeout_s):
         self.jobs.append(job)
-        self.timeout_s, self.is_cancelled = timeout_s, is_cancelled
+        self.timeout_s = timeout_s
+        self.is_cancelled = is_cancelled
         self.confirm(login)
         if job.text == "fail":
             raise QueryError("Parser Error: syntax error")
@@ -101,7 +104,8 @@ def test_a_quoted_semicolon_ends_no_statement(statement):
 
 
 def test_a_password_is_requested_only_over_tls(backend, tmp_path):
-    site, context = Site(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    site = Site(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.broker)
     backend.password = "secret"
     with serving(backend, context) as url:
@@ -201,7 +205,8 @@ def test_a_failed_transaction_waits_for_its_rollback(client):
 
 
 def test_warnings_are_notices(client, backend):
-    backend.warnings, notices = ["the program is stopped"], []
+    backend.warnings = ["the program is stopped"]
+    notices = []
     client.add_notice_handler(lambda notice: notices.append(notice.message_primary))
     client.execute("query; SET client_min_messages = error; query")
     assert notices == backend.warnings

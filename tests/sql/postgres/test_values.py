@@ -81,7 +81,8 @@ def test_values_and_arrays_are_encoded_as_by_postgresql(client, postgresql, name
         items = ["1.50", "-0.25"] if name == "numeric" else VALUES[name]  # DuckDB's elements have a common scale
         [array] = postgresql.execute("SELECT %s::text[]::text", [[*items, None]]).fetchone()
         fields += [(kind.array_oid, array.encode()), (kind.array_oid, b"{}")]
-    text, binary = echo(postgresql, fields, 0, 0), echo(postgresql, fields, 0, 1)
+    text = echo(postgresql, fields, 0, 0)
+    binary = echo(postgresql, fields, 0, 1)
 
     assert echo(client, text, 0, 0) == text
     assert echo(client, binary, 1, 0) == text
@@ -229,6 +230,7 @@ MOMENTS = """(VALUES (1, '2027-01-01 00:04:05.678901'::timestamptz), (2, '1969-0
 def test_functions_and_settings_give_the_results_of_postgresql(client, postgresql, columns):
     client.execute("SET integer_division = true; SET default_null_order = postgres")
     text = f"SELECT {columns} FROM {MOMENTS} GROUP BY n, moment ORDER BY moment DESC"
-    actual, expected = client.execute(text), postgresql.execute(text)
+    actual = client.execute(text)
+    expected = postgresql.execute(text)
     assert actual.fetchall() == expected.fetchall()
     assert [column.name for column in actual.description] == [column.name for column in expected.description]

@@ -130,7 +130,8 @@ class CatalogContents:
     def _store(self, table: str, rows: list[tuple[Any, ...]]) -> None:
         """Replace the rows of a table, if they have changed."""
         if self._stored.pop(table, None) != rows:
-            engine, name = self._database.duckdb, f"{SCHEMA}.{table}"
+            engine = self._database.duckdb
+            name = f"{SCHEMA}.{table}"
             # DELETE would not free the memory of the old rows.
             engine.execute(f"CREATE OR REPLACE TABLE {name} AS FROM {name} LIMIT 0")
             if rows:

@@ -15,7 +15,8 @@ from moldau.sql.syntax import Node, call, parse, unparse, walk
 
 def type_probes(engine: duckdb.DuckDBPyConnection, text: str, numbers: Collection[int]) -> dict[int, str]:
     """Return a query for each of these parameters, if possible. Its only column has the parameter's type."""
-    tree, template = parse(engine, text), parse(engine, "SELECT 1 LIMIT 0")
+    tree = parse(engine, text)
+    template = parse(engine, "SELECT 1 LIMIT 0")
     names = set(map(str, numbers))
     probes = {}
     for query in (node for node in walk(tree) if "cte_map" in node):

@@ -218,7 +218,8 @@ class PostgresQueries:
         selections = []
         if is_about_catalog := uses_catalog(tree):
             rewrite(tree)
-            text, selections = unparse(engine, tree), list(table_selections(engine, tree))
+            text = unparse(engine, tree)
+            selections = list(table_selections(engine, tree))
         return _Translation(
             text,
             is_select,

@@ -23,8 +23,21 @@ _NAMES = {
     "datetime": "timestamp",
 }
 _DUCKDB_TYPES = {
-    *("tinyint", "utinyint", "usmallint", "uinteger", "ubigint", "hugeint", "int128", "uhugeint", "bignum"),
-    *("struct", "map", "variant", "timestamp_s", "timestamp_ms", "timestamp_ns"),
+    "tinyint",
+    "utinyint",
+    "usmallint",
+    "uinteger",
+    "ubigint",
+    "hugeint",
+    "int128",
+    "uhugeint",
+    "bignum",
+    "struct",
+    "map",
+    "variant",
+    "timestamp_s",
+    "timestamp_ms",
+    "timestamp_ns",
 }
 _FLOAT4_BITS = 24
 _SECOND_DIGITS = 6

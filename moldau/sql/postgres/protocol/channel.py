@@ -109,7 +109,8 @@ class Channel:
                 self.flush()
 
     def flush(self) -> None:
-        unsent, self._unsent = self._unsent, bytearray()
+        unsent = self._unsent
+        self._unsent = bytearray()
         self._timed_stream().sendall(unsent)
 
     def is_disconnected(self) -> bool:

@@ -14,7 +14,9 @@ from moldau.sql.postgres.protocol.messages import Fields, message
 from moldau.sql.postgres.protocol.settings import BOOLEANS, checked_value
 from moldau.sql.service.logins import QueryLogin
 
-CANCEL_REQUEST, _SSL_REQUEST, _GSS_REQUEST = 80877102, 80877103, 80877104
+CANCEL_REQUEST = 80877102
+_SSL_REQUEST = 80877103
+_GSS_REQUEST = 80877104
 ALPN_PROTOCOL = "postgresql"
 _VERSION_3_0 = 3 << 16
 _MESSAGE_BYTES_MAX = 10_000

@@ -19,8 +19,26 @@ _WRITES = re.compile("alter|comment|create|delete|drop|grant|insert|merge|refres
 _ENDINGS = ("abort", "commit", "end", "rollback")
 # A statement that starts with one of these words has no rows, and never reaches a query process.
 _COMMANDS = {
-    *(*_ENDINGS, "begin", "start", "savepoint", "release", "set", "reset", "discard", "deallocate", "unlisten"),
-    *("declare", "move", "close", "copy", "do", "execute", "listen", "notify", "prepare", ""),
+    *_ENDINGS,
+    "begin",
+    "start",
+    "savepoint",
+    "release",
+    "set",
+    "reset",
+    "discard",
+    "deallocate",
+    "unlisten",
+    "declare",
+    "move",
+    "close",
+    "copy",
+    "do",
+    "execute",
+    "listen",
+    "notify",
+    "prepare",
+    "",
 }
 _INVALID_NAMES = (SqlState.UNKNOWN_TABLE, SqlState.UNKNOWN_COLUMN, SqlState.UNKNOWN_FUNCTION)
 _VALID_TEXTS_MAX = 1000
@@ -292,7 +310,9 @@ def _name_and_value(assignment: list[str]) -> tuple[str, str | None]:
         interval = re.fullmatch(r"interval([+-]?\d\d?)(:00)?(hour|hourtominute| hours?)?", zone)
         assignment = ["timezone", interval[1] if interval and (interval[2] or interval[3]) else zone]
     if assignment[1:2] in (["="], ["to"]):
-        name, value = assignment[:1], "".join(", " if word == "," else word for word in assignment[2:])
+        name = assignment[:1]
+        value = "".join(", " if word == "," else word for word in assignment[2:])
     else:
-        name, value = assignment[:-1], "".join(assignment[-1:])
+        name = assignment[:-1]
+        value = "".join(assignment[-1:])
     return _setting_name(name), None if value in ("default", "local") else value
