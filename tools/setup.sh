@@ -223,11 +223,11 @@ fetch_server() {
     with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch "$@" || say "$server could not be fetched: what needs it will be skipped"
 }
 fetch_server mysql 9
-fetch_server postgresql 14 18
+fetch_server postgresql
 fetch_server s3_server
 if [ "$what" = prove ]; then
     with_progress "base image" "$venv/bin/python" -m tests.support.deploy.image fetch || say "the base image could not be built, which needs root: the image's tests will be skipped"
-    for server in debezium iceberg_java mysql opensearch postgresql; do
+    for server in debezium iceberg_java mysql opensearch; do
         fetch_server $server
     done
     with_progress "MirrorMaker, Flink, Quix Streams and Pathway" "$venv/bin/python" -m bench.peers.installation || say "MirrorMaker, Flink, Quix Streams or Pathway could not be installed: their benchmark rows will fail"
