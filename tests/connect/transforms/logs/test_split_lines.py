@@ -131,10 +131,9 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
     source = SyslogSource("s", settings)
     source.start(Positions())
     try:
+        line = line_of("csv", before=2000, secret=2000, after=0, random=Random(1))
         with connect(port) as connection:
-            connection.sendall(
-                f"<14>1 - web app - - - {line_of('csv', before=2000, secret=2000, after=0, random=Random(1))}\n".encode()
-            )
+            connection.sendall(f"<14>1 - web app - - - {line}\n".encode())
             batch = source.poll(PATIENCE_S)
     finally:
         source.stop()
