@@ -54,7 +54,7 @@ def source_type(name: str, modifier: int, labels: Sequence[str] | None) -> Sourc
     if labels:
         return SourceType(name, tuple(labels))
     loses_scale = name == "numeric" and (modifier < 0 or modifier >> 16 > _DIGITS_MAX)
-    return SourceType(name) if loses_scale or name in ("bpchar", "inet", "json", *OPAQUE_TYPES) else None
+    return SourceType(name) if loses_scale or name in ("bpchar", "inet", "json", "varchar", *OPAQUE_TYPES) else None
 
 
 def mysql_source_type(name: str, members: tuple[str, ...]) -> SourceType | None:

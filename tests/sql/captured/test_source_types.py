@@ -103,10 +103,8 @@ def test_padding_is_ignored_when_columns_of_different_lengths_are_combined(shop,
 
 def test_result_columns_have_their_source_types(shop, port):
     addresses = "{1.2.3.4/8, ::, 2001:db8::a:1/64, fe80::, 1:2:3:4:5:6:7:8, ::ffff:1.2.3.4, NULL}"
-    shop.capture(TABLE, f"ALTER TABLE t ADD ips inet[] DEFAULT '{addresses}'")
-    query = (
-        "SELECT code, ip, ips, code::varchar, s::varchar(3), id::varchar, pg_typeof(ip)::text FROM shop.t ORDER BY id"
-    )
+    shop.capture(TABLE, f"ALTER TABLE t ADD ips inet[] DEFAULT '{addresses}', ADD name varchar(9) DEFAULT 'a'")
+    query = "SELECT code, ip, ips, name, code::varchar, s::varchar(3), pg_typeof(ip)::text FROM shop.t ORDER BY id"
     expected = shop.run(query.replace("shop", "public"))
     for binary in (False, True):
         cursor = port.execute(query.replace("shop", shop.prefix), binary=binary)

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from moldau.sql.database import Database
 from moldau.sql.errors import QueryCancelled, QueryError
-from moldau.sql.postgres.types import TYPES_BY_OID, postgres_type
+from moldau.sql.postgres.types import ALL_TYPES, TYPES_BY_OID, postgres_type
 from moldau.sql.syntax import string_literal
 
 SCHEMA = "postgres_catalog"
@@ -71,7 +71,7 @@ class CatalogContents:
             engine.execute(f"BEGIN; CREATE SCHEMA {SCHEMA}; USE {SCHEMA}; {macros} {_DEFINITIONS} COMMIT")
         types = [
             (kind.oid, kind.name, kind.sql_name, kind.size, kind.array_oid, kind.element.oid if kind.element else 0)
-            for kind in TYPES_BY_OID.values()
+            for kind in ALL_TYPES
         ]
         self._store("known_types", types)
 
