@@ -42,7 +42,9 @@ class ProcessLogin:
     @property
     def owner(self) -> str:
         """The tenant or user whose share of the query slots this login uses. It is empty without a SASL login."""
-        return f"{self.tenant}/" if self.tenant else self.user if "sasl.password" in self.settings else ""
+        if self.tenant:
+            return f"{self.tenant}/"
+        return self.user if "sasl.password" in self.settings else ""
 
 
 class QueryLogin:

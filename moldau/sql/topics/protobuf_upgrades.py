@@ -78,8 +78,11 @@ def _kind(field: Any) -> tuple[object, ...]:
     All integer types count as the same, because a field may change its integer size.
     """
     item = item_field(field)
-    is_integer = item.cpp_type <= item.CPPTYPE_UINT64
-    kind = item.message_type.full_name if item.message_type else "integer" if is_integer else item.type
+    kind = item.type
+    if item.message_type:
+        kind = item.message_type.full_name
+    elif item.cpp_type <= item.CPPTYPE_UINT64:
+        kind = "integer"
     return kind, is_repeated(field), is_map(field)
 
 

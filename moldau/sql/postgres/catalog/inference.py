@@ -114,6 +114,28 @@ def _default_type(place: exp.Expr) -> str:
     return "VARCHAR" if is_text or is_compared_with_text else ""
 
 
+def _fixed_type(node: exp.Expr) -> str:
+    """Return the type of a place that always asks for the same one, such as WHERE or LIMIT, or else an empty string."""
+    match node.parent, node.arg_key:
+        case (exp.Where() | exp.Having() | exp.Not() | exp.Connector(), _) | (exp.Join(), "on"):
+            return "BOOLEAN"
+        case (exp.Is(expression=exp.Boolean()), _):
+            return "BOOLEAN"
+        case (exp.Limit() | exp.Offset() | exp.Fetch(), _):
+            return "BIGINT"
+        case (exp.WindowSpec() as frame, _) if frame.text("kind").upper() != "RANGE":
+            return "BIGINT"
+        case (exp.Pow() | exp.Ceil() | exp.Floor(), _):
+            return "DOUBLE"
+        case (exp.Substring() as call, "start" | "length") if call.args.get("length"):
+            return "INTEGER"
+        case (exp.Slice(), _) | (exp.Overlay(), "from_" | "for_"):
+            return "INTEGER"
+        case (exp.Kwarg(parent=exp.Anonymous() as call) as named, _) if call.name.lower() == "make_interval":
+            return "DOUBLE" if named.this.name.lower() == "secs" else "INTEGER"
+    return ""
+
+
 class _Inference:
     """Applies PostgreSQL's rules for untyped values to one query. An empty string stands for an unknown type."""
 
@@ -124,49 +146,41 @@ class _Inference:
 
     def expected_type(self, node: exp.Expr) -> str:
         """Return the type that the place of an expression asks for."""
-        parent = node.parent
+        if kind := _fixed_type(node):
+            return kind
+        if (parent := node.parent) is None or isinstance(parent, exp.TryCast):
+            return ""
         match parent, node.arg_key:
             case (exp.Paren() | exp.Alias() | exp.Neg() as outer, _):
                 return self.expected_type(outer)
-            case (exp.TryCast(), _):
-                return ""
             case (exp.Cast() as cast, _):
                 return self._cast_type(cast)
-            case (exp.Where() | exp.Having() | exp.Not() | exp.Connector(), _) | (exp.Join(), "on"):
-                return "BOOLEAN"
-            case (exp.Is(expression=exp.Boolean()), _):
-                return "BOOLEAN"
-            case (exp.Limit() | exp.Offset() | exp.Fetch(), _):
-                return "BIGINT"
-            case (exp.WindowSpec() as frame, _) if frame.text("kind").upper() != "RANGE":
-                return "BIGINT"
-            case (exp.Pow() | exp.Ceil() | exp.Floor(), _):
-                return "DOUBLE"
-            case (exp.Substring() as call, "start" | "length") if call.args.get("length"):
-                return "INTEGER"
-            case (exp.Slice(), _) | (exp.Overlay(), "from_" | "for_"):
-                return "INTEGER"
             case (exp.Bracket(this=array), "expressions"):
                 return "INTEGER" if self._type_of(array).endswith("]") else ""
-            case (exp.DPipe(), _):
-                kind = self._first_type(_siblings(node))
-                return kind if kind.endswith("]") else ""
+            case (exp.If(), _) | (exp.Case(), "default"):
+                return self._branch_type(node)
+            case (exp.Tuple() | exp.Select(parent=exp.SetOperation()) as row, "expressions"):
+                columns = (other.expressions[node.index :] for other in _siblings(row))
+                return self._first_type(column[0].unalias() for column in columns if column)
+        return self._type_from_operands(parent, node)
+
+    def _branch_type(self, node: exp.Expr) -> str:
+        """Return the type of a condition or a result in CASE or `if`."""
+        match node.parent, node.arg_key:
             case (exp.If(parent=exp.Case() as case), "this"):
                 return self._type_of(case.this) if case.this else "BOOLEAN"
             case (exp.If(parent=exp.Case() as case), "true") | (exp.Case() as case, "default"):
                 results = [branch.args["true"] for branch in case.args["ifs"]]
                 return self._first_type([*results, case.args.get("default")]) or self.expected_type(case)
-            case (exp.If(), "this"):
-                return "BOOLEAN"
-            case (exp.If() as choice, _):
+            case (exp.If() as choice, "true" | "false"):
                 return self._first_type([choice.args["true"], choice.args.get("false")])
-            case (exp.Kwarg(parent=exp.Anonymous() as call) as named, _) if call.name.lower() == "make_interval":
-                return "DOUBLE" if named.this.name.lower() == "secs" else "INTEGER"
-            case (exp.Tuple() | exp.Select(parent=exp.SetOperation()) as row, "expressions"):
-                columns = (other.expressions[node.index :] for other in _siblings(row))
-                return self._first_type(column[0].unalias() for column in columns if column)
-        if parent is None:
-            return ""
+        return "BOOLEAN"
+
+    def _type_from_operands(self, parent: exp.Expr, node: exp.Expr) -> str:
+        """Return the type that an operator or function expects, given its other operands."""
+        if isinstance(parent, exp.DPipe):
+            kind = self._first_type(_siblings(node))
+            return kind if kind.endswith("]") else ""
         if _is_quantifier(parent):
             element = self._first_type(_siblings(parent))
             return element and f"{element}[]"

@@ -38,44 +38,71 @@ def rewrite(tree: Node) -> None:
     for node in list(walk(tree)):
         _rewrite_vector(node)
     for node in walk(tree):
-        match node:
-            case {"table_name": name} if _is_catalog_table(node):
-                node.update(schema_name=SCHEMA, table_name=name.lower(), qualified_name={"path": [SCHEMA, name]})
-            case {"column_names": ["information_schema", *names]}:
-                node["column_names"] = names
-            case {"column_names": [name]} if name.lower() == "user":
-                replace(node, call("current_user"))
-            case {"select_list": columns}:
-                for column in filter(_oid_type, columns):
-                    _replace_cast(column, "name")
-                for column in columns:
-                    if column.get("function_name") == "generate_series":
-                        replace(column, call("unnest", {**column, "alias": ""}))
-            case {"child": operand, "type_expr": {"type_name": "list", "children": [element]}}:
-                if kind := _oid_type({"type_expr": element}):
-                    replace(node, call("pg_object_names", kind, operand))
-            case {"class": "CAST"} if _oid_type(node):
-                _replace_cast(node, "oid")
-            case {"child": operand, "type_expr": {"type_name": name}} if name.lower() in ("text", "varchar"):
-                if _oid_type(operand):
-                    _replace_cast(operand, "name")
-            case {"function_name": operator, "arguments": [text, pattern]} if operator in _LIKE:
-                replace(node, call(_LIKE[operator], text["expression"], pattern["expression"], "\\"))
-            case {"function_name": "format", "arguments": [{"expression": pattern}, *values]}:
-                if not _DUCKDB_PLACEHOLDER.search(pattern.get("literal", {}).get("text", "")):
-                    forms = [call("pg_format_forms", value["expression"]) for value in values]
-                    replace(node, call("pg_catalog_format", pattern, call("list_value", *forms)))
-            case {"class": "COMPARISON", "left": left, "right": {"literal": {"kind": "INTEGER"} as literal}}:
-                if _column_name(left) in _FUNCTION_COLUMNS:
-                    literal["kind"] = "STRING"
-            case {"function_name": name, "schema": "information_schema"}:
-                node.update(schema="", qualified_name={"path": [name]})
-            case {"type": "TABLE_FUNCTION", "function": function} if function["function_name"] in _SCALAR_FUNCTIONS:
-                node["function"] = call("unnest", call("list_value", function))
-            case {"type": "TABLE_FUNCTION", "function": {"function_name": "unnest", "arguments": [first, second]}}:
-                is_numbered = node.pop("with_ordinality", "") == "WITH_ORDINALITY"
-                macro = "pg_numbered_pairs" if is_numbered else "pg_pairs"
-                node["function"] = call(macro, first["expression"], second["expression"])
+        _rewrite_name(node)
+        _rewrite_select_list(node)
+        _rewrite_cast(node)
+        _rewrite_call(node)
+        _rewrite_table_function(node)
+
+
+def _rewrite_name(node: Node) -> None:
+    """Point the name of a catalog's table, column or function at the object that Moldau has for it."""
+    match node:
+        case {"table_name": name} if _is_catalog_table(node):
+            node.update(schema_name=SCHEMA, table_name=name.lower(), qualified_name={"path": [SCHEMA, name]})
+        case {"column_names": ["information_schema", *names]}:
+            node["column_names"] = names
+        case {"column_names": [name]} if name.lower() == "user":
+            replace(node, call("current_user"))
+        case {"function_name": name, "schema": "information_schema"}:
+            node.update(schema="", qualified_name={"path": [name]})
+
+
+def _rewrite_select_list(node: Node) -> None:
+    """Show a selected cast to a type such as regclass as a name, and let `generate_series` return rows."""
+    for column in node.get("select_list", ()):
+        if _oid_type(column):
+            _replace_cast(column, "name")
+        elif column.get("function_name") == "generate_series":
+            replace(column, call("unnest", {**column, "alias": ""}))
+
+
+def _rewrite_cast(node: Node) -> None:
+    """Replace a cast to or from a type such as regclass, which DuckDB lacks."""
+    match node:
+        case {"child": operand, "type_expr": {"type_name": "list", "children": [element]}}:
+            if kind := _oid_type({"type_expr": element}):
+                replace(node, call("pg_object_names", kind, operand))
+        case {"class": "CAST"} if _oid_type(node):
+            _replace_cast(node, "oid")
+        case {"child": operand, "type_expr": {"type_name": name}} if name.lower() in ("text", "varchar"):
+            if _oid_type(operand):
+                _replace_cast(operand, "name")
+
+
+def _rewrite_call(node: Node) -> None:
+    """Give LIKE, `format` and comparisons with a function's OID the meaning that they have in PostgreSQL."""
+    match node:
+        case {"function_name": operator, "arguments": [text, pattern]} if operator in _LIKE:
+            replace(node, call(_LIKE[operator], text["expression"], pattern["expression"], "\\"))
+        case {"function_name": "format", "arguments": [{"expression": pattern}, *values]}:
+            if not _DUCKDB_PLACEHOLDER.search(pattern.get("literal", {}).get("text", "")):
+                forms = [call("pg_format_forms", value["expression"]) for value in values]
+                replace(node, call("pg_catalog_format", pattern, call("list_value", *forms)))
+        case {"class": "COMPARISON", "left": left, "right": {"literal": {"kind": "INTEGER"} as literal}}:
+            if _column_name(left) in _FUNCTION_COLUMNS:
+                literal["kind"] = "STRING"
+
+
+def _rewrite_table_function(node: Node) -> None:
+    """Replace the calls in FROM that DuckDB does not accept there: scalar functions, and `unnest` of two arrays."""
+    match node:
+        case {"type": "TABLE_FUNCTION", "function": function} if function["function_name"] in _SCALAR_FUNCTIONS:
+            node["function"] = call("unnest", call("list_value", function))
+        case {"type": "TABLE_FUNCTION", "function": {"function_name": "unnest", "arguments": [first, second]}}:
+            is_numbered = node.pop("with_ordinality", "") == "WITH_ORDINALITY"
+            macro = "pg_numbered_pairs" if is_numbered else "pg_pairs"
+            node["function"] = call(macro, first["expression"], second["expression"])
 
 
 def _rewrite_vector(node: Node) -> None:

@@ -194,21 +194,33 @@ class Session:
 
     def _run_command(self, words: list[str], portal: Portal) -> str:
         """Run a statement that has no rows, and return the text for CommandComplete."""
+        if not words:
+            return ""
+        tag = self._control_transaction(words) or self._change_session(words) or self._control_cursor(words, portal)
+        if tag:
+            return tag
+        if words[0] in ("prepare", "execute"):
+            reason = f"{words[0].upper()} is not supported; use your driver's prepared statements"
+            raise PostgresError(SqlState.NOT_SUPPORTED, reason)
+        raise PostgresError(SqlState.NOT_SUPPORTED, f"this {words[0].upper()} statement is not supported")
+
+    def _control_transaction(self, words: list[str]) -> str:
+        """Run a statement such as BEGIN or SAVEPOINT, and return its tag. Return "" for any other statement."""
         match words:
-            case []:
-                return ""
-            case ["begin" | "start", *modes] | ["set", "transaction", *modes] | ["set", _, "characteristics", *modes]:
-                if "repeatable" in modes or "serializable" in modes:
-                    self._warn("the isolation level stays READ COMMITTED: each query reads the latest records")
-                if words[0] != "set":
-                    self.transaction.status = Status.OPEN
-                    return "BEGIN"
+            case ["begin" | "start", *modes]:
+                self._warn_of_isolation(modes)
+                self.transaction.status = Status.OPEN
+                return "BEGIN"
+            case (
+                ["set", "transaction", *modes]
+                | ["set", "session" | "local", "transaction", *modes]
+                | ["set", _, "characteristics", *modes]
+            ):
+                self._warn_of_isolation(modes)
             case [ending] | [ending, "work" | "transaction"] if ending in _ENDINGS:
                 commit = ending in ("commit", "end") and self.transaction.status is not Status.FAILED
                 self.end_transaction(commit=commit)
                 return "COMMIT" if commit else "ROLLBACK"
-            case ["set", "session" | "local", "transaction", *modes]:
-                return self._run_command(["set", "transaction", *modes], portal)
             case ["set", "constraints", *_]:
                 return "SET CONSTRAINTS"
             case ["savepoint", name]:
@@ -217,36 +229,54 @@ class Session:
                 self.transaction.release(name)
             case ["rollback", *options, name] if "to" in options:
                 self.transaction.roll_back_to(name)
+            case _:
+                return ""
+        return words[0].upper()
+
+    def _warn_of_isolation(self, modes: list[str]) -> None:
+        if "repeatable" in modes or "serializable" in modes:
+            self._warn("the isolation level stays READ COMMITTED: each query reads the latest records")
+
+    def _change_session(self, words: list[str]) -> str:
+        """Run a statement that changes settings or removes statements, and return its tag. Return "" for any other."""
+        match words:
             case ["set", "local" | "session", *assignment] | ["set", *assignment]:
                 self.transaction.set(*_name_and_value(assignment), is_local=words[1:2] == ["local"])
-            case ["reset" | "close" | "deallocate" | "discard" as verb, "all"]:
-                if verb in ("reset", "discard"):
-                    self.transaction.reset_all()
-                if verb in ("close", "discard"):
-                    self.portals.clear()
-                if verb in ("deallocate", "discard"):
-                    self.statements.clear()
-                    return f"{verb.upper()} ALL"
+            case ["reset", "all"]:
+                self.transaction.reset_all()
             case ["reset", *setting]:
                 self.transaction.set(_setting_name(setting), None)
+            case ["discard", "all"]:
+                self.transaction.reset_all()
+                self.portals.clear()
+                self.statements.clear()
+                return "DISCARD ALL"
+            case ["deallocate", "all"]:
+                self.statements.clear()
+                return "DEALLOCATE ALL"
             case ["deallocate", name] | ["deallocate", "prepare", name]:
                 self.statements.remove(name)
+            case ["unlisten" | "discard", _]:
+                pass  # connection pools send these, although there is nothing to remove
+            case _:
+                return ""
+        return words[0].upper()
+
+    def _control_cursor(self, words: list[str], portal: Portal) -> str:
+        """Run DECLARE, MOVE or CLOSE, and return its tag. Return "" for any other statement."""
+        match words:
             case ["declare", name, *options] if "for" in options:
                 self._declare(name, options[: options.index("for")], portal)
                 return "DECLARE CURSOR"
             case ["move", *_]:
                 return f"MOVE {self._fetch(words).count}"
+            case ["close", "all"]:
+                self.portals.clear()
+                return "CLOSE"
             case ["close", name]:
                 self.portals.remove(name)
                 return "CLOSE CURSOR"
-            case ["unlisten" | "discard", _]:
-                pass  # connection pools send these, although there is nothing to remove
-            case ["prepare" | "execute" as verb, *_]:
-                reason = f"{verb.upper()} is not supported; use your driver's prepared statements"
-                raise PostgresError(SqlState.NOT_SUPPORTED, reason)
-            case _:
-                raise PostgresError(SqlState.NOT_SUPPORTED, f"this {words[0].upper()} statement is not supported")
-        return words[0].upper()
+        return ""
 
     def _declare(self, name: str, options: list[str], declaration: Portal) -> None:
         """Open a cursor, and run its query."""
