@@ -38,7 +38,7 @@ KNOWN = ClusterNodes(
 )
 
 
-class Rig:
+class ClusterMembership:
     """What was asked for, in order."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,11 +76,13 @@ class Rig:
 
 
 @pytest.fixture
-def rig(monkeypatch: pytest.MonkeyPatch) -> Rig:
-    return Rig(monkeypatch)
+def membership(monkeypatch: pytest.MonkeyPatch) -> ClusterMembership:
+    return ClusterMembership(monkeypatch)
 
 
-def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_settings_are_printed_or_saved(
+    membership: ClusterMembership, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["cluster", "join"]) == Exit.OK
     told = capsys.readouterr()
     assert "node.id=4\n" in told.out
@@ -96,17 +98,17 @@ def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.
 
 
 def test_a_node_that_cannot_end_itself_is_drained_and_the_user_is_told_to_stop_it(
-    rig: Rig, capsys: pytest.CaptureFixture[str]
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 2, None), ("take vote", 2, "dir-2")]
+    assert membership.asked == [("drain", 2, None), ("take vote", 2, "dir-2")]
     assert "stop it, then run this command again" in capsys.readouterr().err
 
 
 def test_leave_waits_until_the_active_controller_has_found_its_successor(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
+    membership: ClusterMembership, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    voters = rig.quorum()
+    voters = membership.quorum()
     others = replace(voters, leader=2, replicas=voters.replicas[1:])
     found = replace(
         others,
@@ -124,50 +126,60 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
     assert answers == [found]
 
 
-def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_stopped_node_is_emptied_and_unregistered(
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 3, None), ("take vote", 3, "dir-3"), ("forget", 3)]
+    assert membership.asked == [("drain", 3, None), ("take vote", 3, "dir-3"), ("forget", 3)]
     assert "node with id 3 may be cordoned" in capsys.readouterr().err  # the controller is of an earlier release
 
 
 def test_a_cluster_that_cannot_record_a_departure_still_removes_the_node(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    membership: ClusterMembership, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(commands, "alter_default_list", Mock(side_effect=KafkaError(ErrorCode.INVALID_CONFIG)))
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert "keep it stopped" in capsys.readouterr().err
 
 
-def test_a_running_node_is_told_before_it_loses_its_vote(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
-    rig.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
+def test_a_running_node_is_told_before_it_loses_its_vote(
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str]
+) -> None:
+    membership.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
     assert run(["cluster", "leave", "2", "--yes", "--throttle", "5MB"]) == Exit.OK
-    assert rig.asked == [("drain", 2, 5_000_000), ("tell", 2), ("take vote", 2, "dir-2"), ("forget", 2)]
+    assert membership.asked == [("drain", 2, 5_000_000), ("tell", 2), ("take vote", 2, "dir-2"), ("forget", 2)]
     assert capsys.readouterr().err.splitlines() == [
         "node 2 has been drained",
         "node 2 has left the cluster: it shuts down by itself",
     ]
 
 
-def test_with_an_older_controller_the_user_is_told_to_stop_the_node(rig: Rig, monkeypatch, capsys) -> None:
-    rig.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
+def test_with_an_older_controller_the_user_is_told_to_stop_the_node(
+    membership: ClusterMembership, monkeypatch, capsys
+) -> None:
+    membership.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
     monkeypatch.setattr(commands, "_announce_departure", Mock(side_effect=KafkaError(ErrorCode.INVALID_CONFIG)))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 2, None)]
+    assert membership.asked == [("drain", 2, None)]
     assert "stop it, then run this command again" in capsys.readouterr().err
-    rig.voters = (1, 2)
+    membership.voters = (1, 2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "the quorum would lose its majority" in capsys.readouterr().err
 
 
-def test_a_node_that_stops_during_the_drain_is_removed(rig: Rig, monkeypatch) -> None:
-    rig.configure({commands.LEAVE_REQUESTED: "-1"})
-    monkeypatch.setattr(commands, "nodes", lambda _: replace(rig.nodes(), away=frozenset({2} if rig.asked else ())))
+def test_a_node_that_stops_during_the_drain_is_removed(membership: ClusterMembership, monkeypatch) -> None:
+    membership.configure({commands.LEAVE_REQUESTED: "-1"})
+    monkeypatch.setattr(
+        commands, "nodes", lambda _: replace(membership.nodes(), away=frozenset({2} if membership.asked else ()))
+    )
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 2, None), ("take vote", 2, "dir-2"), ("forget", 2)]
+    assert membership.asked == [("drain", 2, None), ("take vote", 2, "dir-2"), ("forget", 2)]
 
 
-def test_a_node_that_is_unreachable_but_not_yet_fenced_needs_another_call(rig: Rig, monkeypatch, capsys) -> None:
-    rig.configure({commands.LEAVE_REQUESTED: "-1"})
+def test_a_node_that_is_unreachable_but_not_yet_fenced_needs_another_call(
+    membership: ClusterMembership, monkeypatch, capsys
+) -> None:
+    membership.configure({commands.LEAVE_REQUESTED: "-1"})
     monkeypatch.setattr(commands, "_announce_departure", Mock(side_effect=Unreachable("refused")))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "run this command again" in capsys.readouterr().err
@@ -175,34 +187,36 @@ def test_a_node_that_is_unreachable_but_not_yet_fenced_needs_another_call(rig: R
 
 @pytest.mark.parametrize(("is_terminal", "typed", "leaves"), [(True, "n", False), (True, "y", True), (False, "", True)])
 def test_removing_an_empty_running_node_is_confirmed_only_at_a_terminal(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, typed: str, leaves: bool
+    membership: ClusterMembership, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, typed: str, leaves: bool
 ) -> None:
-    rig.configure({commands.LEAVE_REQUESTED: "-1"})
+    membership.configure({commands.LEAVE_REQUESTED: "-1"})
     stdin = io.StringIO(f"{typed}\n")
     monkeypatch.setattr(stdin, "isatty", lambda: is_terminal)
     monkeypatch.setattr("sys.stdin", stdin)
     assert run(["cluster", "leave", "2"]) == (Exit.OK if leaves else Exit.ERROR)
-    assert bool(rig.asked) == leaves
+    assert bool(membership.asked) == leaves
 
 
-def test_join_names_the_racks_of_the_cluster(rig: Rig, monkeypatch, capsys) -> None:
+def test_join_names_the_racks_of_the_cluster(membership: ClusterMembership, monkeypatch, capsys) -> None:
     monkeypatch.setattr(commands, "nodes", lambda _: replace(KNOWN, racks=frozenset("ab")))
     assert run(["cluster", "join"]) == Exit.OK
     assert "racks (a, b): set broker.rack" in capsys.readouterr().err
 
 
-def test_a_supervised_broker_is_not_told_to_end_itself(rig: Rig) -> None:
-    rig.voters = (1,)
-    rig.configure({commands.LEAVE_REQUESTED: "-1", "moldau.shared.listeners": "PLAINTEXT://here:9092"})
+def test_a_supervised_broker_is_not_told_to_end_itself(membership: ClusterMembership) -> None:
+    membership.voters = (1,)
+    membership.configure({commands.LEAVE_REQUESTED: "-1", "moldau.shared.listeners": "PLAINTEXT://here:9092"})
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 2, None)]
+    assert membership.asked == [("drain", 2, None)]
 
 
-def test_unregistering_is_repeated_during_an_election(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unregistering_is_repeated_during_an_election(
+    membership: ClusterMembership, monkeypatch: pytest.MonkeyPatch
+) -> None:
     errors = [ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.BROKER_ID_NOT_REGISTERED]
 
     def unregister(_connection: object, id: int, **__: bool) -> None:
-        rig.asked.append(("forget", id))
+        membership.asked.append(("forget", id))
         raise KafkaError(errors.pop(0))
 
     monkeypatch.setattr(commands, "unregister_broker", unregister)
@@ -211,74 +225,78 @@ def test_unregistering_is_repeated_during_an_election(rig: Rig, monkeypatch: pyt
 
 
 def test_a_voter_stays_while_the_majority_needs_it(
-    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    *running, gone = rig.quorum().replicas
-    state = replace(rig.quorum(), replicas=(*running, replace(gone, silent_ms=60_000)))
+    *running, gone = membership.quorum().replicas
+    state = replace(membership.quorum(), replicas=(*running, replace(gone, silent_ms=60_000)))
     monkeypatch.setattr(commands, "quorum", lambda _: state)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "no majority, because node 3 does not respond" in capsys.readouterr().err
-    assert rig.asked == []
+    assert membership.asked == []
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
 
 
 @pytest.mark.parametrize("settings", [{}, {commands.LEAVE_REQUESTED: "-1"}])
-def test_a_voter_that_has_just_died_does_not_count_for_the_majority(rig: Rig, capsys, monkeypatch, settings) -> None:
-    rig.configure(settings)
-    *running, gone = rig.quorum().replicas
-    state = replace(rig.quorum(), replicas=(*running, replace(gone, silent_ms=4000)))
+def test_a_voter_that_has_just_died_does_not_count_for_the_majority(
+    membership: ClusterMembership, capsys, monkeypatch, settings
+) -> None:
+    membership.configure(settings)
+    *running, gone = membership.quorum().replicas
+    state = replace(membership.quorum(), replicas=(*running, replace(gone, silent_ms=4000)))
     monkeypatch.setattr(commands, "quorum", lambda _: state)
     monkeypatch.setattr(commands, "SILENT_MS", 0)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "no majority, because node 3 does not respond" in capsys.readouterr().err
-    assert rig.asked == [("drain", 2, None)]
+    assert membership.asked == [("drain", 2, None)]
 
 
-def test_leave_fails_if_a_controller_only_node_becomes_a_voter_again(rig: Rig, capsys, monkeypatch) -> None:
-    rig.voters = (1, 9)
+def test_leave_fails_if_a_controller_only_node_becomes_a_voter_again(
+    membership: ClusterMembership, capsys, monkeypatch
+) -> None:
+    membership.voters = (1, 9)
     assert run(["cluster", "leave", "9", "--yes"]) == Exit.ERROR
     assert "has become a voter again" in capsys.readouterr().err
-    monkeypatch.setattr(commands, "remove_voter", lambda *_: setattr(rig, "voters", (1,)))
+    monkeypatch.setattr(commands, "remove_voter", lambda *_: setattr(membership, "voters", (1,)))
     assert run(["cluster", "leave", "9", "--yes"]) == Exit.OK
 
 
-def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(rig, capsys, monkeypatch) -> None:
+def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(membership, capsys, monkeypatch) -> None:
     monkeypatch.setattr(
         commands, "describe_broker_configs", lambda *_: [ConfigDescription(commands.DEPARTED, "7,88", "")]
     )
     assert run(["cluster", "leave", "8"]) == Exit.NOT_FOUND
     assert run(["cluster", "leave", "7"]) == Exit.OK
     assert "node 7 has left the cluster" in capsys.readouterr().err
-    assert rig.asked == []
+    assert membership.asked == []
 
 
-def test_an_unregistered_node_that_still_has_replicas_is_drained(rig: Rig) -> None:
-    rig.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, 1, (1, 8), (1,)),))
+def test_an_unregistered_node_that_still_has_replicas_is_drained(membership: ClusterMembership) -> None:
+    membership.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, 1, (1, 8), (1,)),))
     assert run(["cluster", "leave", "8", "--yes"]) == Exit.OK
-    assert rig.asked == [("drain", 8, None)]
+    assert membership.asked == [("drain", 8, None)]
 
 
 def test_nothing_is_moved_from_a_controller_that_cannot_leave(
-    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(commands, "nodes", lambda _: replace(KNOWN, levels={}))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
-    assert rig.asked == []
-    rig.voters = (1,)
+    assert membership.asked == []
+    membership.voters = (1,)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # a broker only
 
 
 def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
-    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    membership: ClusterMembership, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig.voters = (1,)
+    membership.voters = (1,)
     assert run(["cluster", "leave", "1", "--yes"]) == Exit.ERROR
     assert "node 1 is the only controller" in capsys.readouterr().err
-    rig.voters = (1, 2)
+    membership.voters = (1, 2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # its vote goes before it stops
     joins = [ConfigDescription(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
-    monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
+    monkeypatch.setattr(membership.cluster, "broker_configs", lambda _: joins, raising=False)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
     assert "the quorum would lose its majority" in capsys.readouterr().err
 

@@ -24,7 +24,7 @@ BUSY = ("orders", 0)
 QUIET = ("orders", 1)
 
 
-class Rig:
+class ObservedReader:
     """A reader of two partitions that gets one batch per partition and response, and the fetches that it has sent."""
 
     def __init__(self, broker: InProcessBroker) -> None:
@@ -54,83 +54,83 @@ class Rig:
 
 
 @pytest.fixture
-def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+def observed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ObservedReader]:
     send = BrokerConnection.send
     with InProcessBroker(tmp_path) as broker:
-        rig = Rig(broker)
+        observed = ObservedReader(broker)
 
         def recording(link: BrokerConnection, request: Any, version: int | None = None) -> Any:
             if isinstance(request, FetchRequest):
-                rig.fetches.append(request)
-                rig.links.add(link)
+                observed.fetches.append(request)
+                observed.links.add(link)
             return send(link, request, version)
 
         monkeypatch.setattr(BrokerConnection, "send", recording)
-        with rig.reader:
-            yield rig
+        with observed.reader:
+            yield observed
 
 
-def test_each_call_sends_one_fetch_that_names_only_changed_partitions(rig: Rig) -> None:
-    rig.pass_records(3)
-    assert [[part.partition for part in fetch.topics[0].partitions] for fetch in rig.fetches] == [[0, 1], [0], [0]]
+def test_each_call_sends_one_fetch_that_names_only_changed_partitions(observed: ObservedReader) -> None:
+    observed.pass_records(3)
+    assert [[part.partition for part in fetch.topics[0].partitions] for fetch in observed.fetches] == [[0, 1], [0], [0]]
 
 
-def test_an_omitted_partition_is_known_to_be_empty_until_it_gets_a_record(rig: Rig) -> None:
-    rig.pass_records(3)
-    since_ms = rig.reader.empty_at_ms[QUIET] + 1
+def test_an_omitted_partition_is_known_to_be_empty_until_it_gets_a_record(observed: ObservedReader) -> None:
+    observed.pass_records(3)
+    since_ms = observed.reader.empty_at_ms[QUIET] + 1
     wait_until(lambda: time.time_ns() // 1_000_000 >= since_ms, "the clock has advanced")
-    rig.pass_records(1)
-    assert rig.reader.empty_at_ms[QUIET] >= since_ms
-    assert rig.reader.has_caught_up(QUIET, since_ms)
-    rig.write(b"a", 1)
-    assert rig.read() == [[b"a"]]
-    assert set(rig.reader.empty_at_ms) == {BUSY}
-    assert rig.reader.timed_ends[QUIET][0] == 1
+    observed.pass_records(1)
+    assert observed.reader.empty_at_ms[QUIET] >= since_ms
+    assert observed.reader.has_caught_up(QUIET, since_ms)
+    observed.write(b"a", 1)
+    assert observed.read() == [[b"a"]]
+    assert set(observed.reader.empty_at_ms) == {BUSY}
+    assert observed.reader.timed_ends[QUIET][0] == 1
 
 
-def test_a_backlog_is_prefetched_and_its_end_is_joined_with_newer_records(rig: Rig) -> None:
-    rig.write(b"a")
-    rig.write(b"b")
-    assert rig.read() == [[b"a"]]
-    assert select.select(list(rig.links), [], [], 10)[0]
-    rig.write(b"c")
-    assert rig.read() == [[b"b", b"c"]]
-    assert len(rig.fetches) == 3
+def test_a_backlog_is_prefetched_and_its_end_is_joined_with_newer_records(observed: ObservedReader) -> None:
+    observed.write(b"a")
+    observed.write(b"b")
+    assert observed.read() == [[b"a"]]
+    assert select.select(list(observed.links), [], [], 10)[0]
+    observed.write(b"c")
+    assert observed.read() == [[b"b", b"c"]]
+    assert len(observed.fetches) == 3
 
 
-def test_seek_and_forget_take_effect_in_a_session(rig: Rig) -> None:
-    rig.pass_records(3)
-    rig.reader.seek({BUSY: 2, QUIET: 0})  # the offsets that the broker already knows
-    assert rig.read() == [[b"2"]]
-    assert rig.reader.drained() == {BUSY, QUIET}
-    rig.reader.forget([QUIET])
-    rig.write(b"a", 1)
-    rig.pass_records(1)
-    assert rig.sessions.partitions == 1
-    assert rig.reader.empty_at_ms == {}
-    rig.reader.seek({QUIET: 0})
-    assert rig.read() == [[b"a"]]
+def test_seek_and_forget_take_effect_in_a_session(observed: ObservedReader) -> None:
+    observed.pass_records(3)
+    observed.reader.seek({BUSY: 2, QUIET: 0})  # the offsets that the broker already knows
+    assert observed.read() == [[b"2"]]
+    assert observed.reader.drained() == {BUSY, QUIET}
+    observed.reader.forget([QUIET])
+    observed.write(b"a", 1)
+    observed.pass_records(1)
+    assert observed.sessions.partitions == 1
+    assert observed.reader.empty_at_ms == {}
+    observed.reader.seek({QUIET: 0})
+    assert observed.read() == [[b"a"]]
 
 
-def test_an_evicted_session_is_replaced_and_closing_frees_it(rig: Rig) -> None:
-    rig.pass_records(2)
-    rig.broker.on_loop(lambda: rig.sessions.remove(rig.fetches[-1].session_id))
-    rig.pass_records(2)
-    assert [fetch.session_epoch for fetch in rig.fetches] == [0, 1, 2, 0, 1]
-    rig.reader.close()
-    wait_until(lambda: len(rig.sessions) == 0, "the session is closed")
+def test_an_evicted_session_is_replaced_and_closing_frees_it(observed: ObservedReader) -> None:
+    observed.pass_records(2)
+    observed.broker.on_loop(lambda: observed.sessions.remove(observed.fetches[-1].session_id))
+    observed.pass_records(2)
+    assert [fetch.session_epoch for fetch in observed.fetches] == [0, 1, 2, 0, 1]
+    observed.reader.close()
+    wait_until(lambda: len(observed.sessions) == 0, "the session is closed")
 
 
-def test_an_error_is_raised_after_the_data_that_came_with_it(rig: Rig) -> None:
-    rig.reader.seek({QUIET: 7})
-    rig.pass_records(1)
+def test_an_error_is_raised_after_the_data_that_came_with_it(observed: ObservedReader) -> None:
+    observed.reader.seek({QUIET: 7})
+    observed.pass_records(1)
     with pytest.raises(OffsetOutOfRange):
-        rig.read()
+        observed.read()
 
 
-def test_no_fetch_waits_longer_than_the_call(rig: Rig) -> None:
-    assert rig.reader.read_current(0.01) == []
-    assert max(fetch.max_wait_ms for fetch in rig.fetches) <= 10
+def test_no_fetch_waits_longer_than_the_call(observed: ObservedReader) -> None:
+    assert observed.reader.read_current(0.01) == []
+    assert max(fetch.max_wait_ms for fetch in observed.fetches) <= 10
 
 
 @pytest.mark.parametrize(

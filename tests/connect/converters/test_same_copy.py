@@ -10,7 +10,7 @@ import pytest
 from moldau.connect.connector import BadRecords
 from moldau.connect.records import SourceRecord
 from tests.connect.cdc.mysql import every_type
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.connect.converters.captured import (
     CONFLUENT,
     CONVERTERS,
@@ -104,12 +104,14 @@ def mariadb() -> Iterator[Source]:
     server = MariaDB()
     try:
         url = f"jdbc:{server.emptied()}?useSSL=false"
-        rig = Rig(server)
-        rig.sql(every_type.create(every_type.MARIADB), *every_type.inserts(every_type.MARIADB, 1))
-        rig.run()
-        rig.sql("DELETE FROM every_type WHERE id = 3", "UPDATE every_type SET c_tiny = 9")  # it has zero dates
-        rig.run()
-        records = [record for record in rig.records if record.topic.endswith(".every_type") and record.key != {"id": 3}]
+        binlog = MySqlCapture(server)
+        binlog.sql(every_type.create(every_type.MARIADB), *every_type.inserts(every_type.MARIADB, 1))
+        binlog.run()
+        binlog.sql("DELETE FROM every_type WHERE id = 3", "UPDATE every_type SET c_tiny = 9")  # it has zero dates
+        binlog.run()
+        records = [
+            record for record in binlog.records if record.topic.endswith(".every_type") and record.key != {"id": 3}
+        ]
         yield Source(url, server.execute, records, "CREATE TABLE {} LIKE every_type", ["id", *every_type.MARIADB])
     finally:
         server.stop()

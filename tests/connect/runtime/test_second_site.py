@@ -13,7 +13,7 @@ from obstore.store import MemoryStore
 
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ConfigError
-from tests.connect.cdc.mysql.rig import settings_for
+from tests.connect.cdc.mysql.mysql_capture import settings_for
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess
 from tests.support.apps.connect_rig import QUICK, ConnectRig

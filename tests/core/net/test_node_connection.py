@@ -36,7 +36,7 @@ class Transport:
         return None
 
 
-class Rig:
+class SteppedConnection:
     """A channel on a loop that the test turns."""
 
     def __init__(self) -> None:
@@ -65,8 +65,8 @@ class Rig:
 
 
 @pytest.fixture
-def rig() -> Iterator[Rig]:
-    made = Rig()
+def connection() -> Iterator[SteppedConnection]:
+    made = SteppedConnection()
     yield made
     made.channel.close()
     made.loop.close()
@@ -81,64 +81,66 @@ SIZES = [0, 7, SHARED_BYTES, 0, SHARED_BYTES - 30, 3 * SHARED_BYTES, 3 * SHARED_
 
 
 @pytest.mark.parametrize("piece", [997, 4096, SHARED_BYTES - 1, SHARED_BYTES, 10 * SHARED_BYTES])
-def test_responses_come_out_whole_and_in_order(rig: Rig, piece: int) -> None:
+def test_responses_come_out_whole_and_in_order(connection: SteppedConnection, piece: int) -> None:
     heard: list[Any] = []
     for _ in SIZES:
-        rig.ask(heard.append)
-    rig.feed(b"".join(response(at, size) for at, size in enumerate(SIZES, 1)), piece)
+        connection.ask(heard.append)
+    connection.feed(b"".join(response(at, size) for at, size in enumerate(SIZES, 1)), piece)
     assert [len(each.auth_bytes) for each in heard] == SIZES
-    assert rig.channel.idle
+    assert connection.channel.idle
 
 
 @pytest.mark.parametrize("wrong", [b"\xff\xff\xff\xff", b"HTTP/1.1 400", response(99, 1)])
-def test_an_invalid_response_closes_the_connection(rig: Rig, wrong: bytes) -> None:
+def test_an_invalid_response_closes_the_connection(connection: SteppedConnection, wrong: bytes) -> None:
     heard: list[RequestOutcome] = []
-    rig.ask(heard.append)
-    rig.ask(heard.append)
-    rig.feed(wrong, 100)
-    rig.turn()
+    connection.ask(heard.append)
+    connection.ask(heard.append)
+    connection.feed(wrong, 100)
+    connection.turn()
     assert heard == [RequestFailure.LOST, RequestFailure.LOST]
-    assert rig.transport.aborted
-    assert rig.closed == 1
+    assert connection.transport.aborted
+    assert connection.closed == 1
 
 
-def test_a_late_response_ends_the_connection(rig: Rig) -> None:
+def test_a_late_response_ends_the_connection(connection: SteppedConnection) -> None:
     heard: list[RequestOutcome] = []
-    rig.ask(heard.append, deadline=0)
-    rig.ask(heard.append)
-    rig.turn()
-    rig.turn()
+    connection.ask(heard.append, deadline=0)
+    connection.ask(heard.append)
+    connection.turn()
+    connection.turn()
     assert heard == [RequestFailure.TIMED_OUT, RequestFailure.LOST]
-    assert rig.transport.aborted
+    assert connection.transport.aborted
 
 
-def test_an_unsupported_api_fails_only_its_request(rig: Rig) -> None:
+def test_an_unsupported_api_fails_only_its_request(connection: SteppedConnection) -> None:
     heard: list[RequestOutcome] = []
-    rig.channel.send(SaslAuthenticateRequest(b"x"), heard.append, FAR)
+    connection.channel.send(SaslAuthenticateRequest(b"x"), heard.append, FAR)
     assert heard == []
-    rig.turn()
+    connection.turn()
     assert heard == [RequestFailure.UNSUPPORTED]
-    assert not rig.channel.closed
+    assert not connection.channel.closed
 
 
-def test_an_exception_in_a_callback_does_not_close_the_connection(rig: Rig) -> None:
+def test_an_exception_in_a_callback_does_not_close_the_connection(connection: SteppedConnection) -> None:
     heard: list[RequestOutcome] = []
 
     def fail(_outcome: RequestOutcome) -> None:
         raise ValueError
 
-    rig.ask(fail)
-    rig.ask(heard.append)
-    rig.feed(response(1, 1) + response(2, 1), 1000)
+    connection.ask(fail)
+    connection.ask(heard.append)
+    connection.feed(response(1, 1) + response(2, 1), 1000)
     assert len(heard) == 1
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_requests_leave_whole_and_in_order_where_the_other_node_reads_late(rig: Rig, new_loop: Any) -> None:
+def test_requests_leave_whole_and_in_order_where_the_other_node_reads_late(
+    connection: SteppedConnection, new_loop: Any
+) -> None:
     sizes = [10, 3_000_000, 20, 5_000_000, 30, 40]
     for size in sizes:
-        rig.channel.send_version(SaslAuthenticateRequest(b"x" * size), VERSION, print, FAR)
-    expected = b"".join(rig.transport.written)
+        connection.channel.send_version(SaslAuthenticateRequest(b"x" * size), VERSION, print, FAR)
+    expected = b"".join(connection.transport.written)
 
     async def run() -> bytes:
         loop = asyncio.get_running_loop()

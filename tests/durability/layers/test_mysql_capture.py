@@ -20,7 +20,7 @@ import pymysql
 import pytest
 
 from tests.conftest import Result
-from tests.connect.cdc.mysql.rig import replayed, settings_for
+from tests.connect.cdc.mysql.mysql_capture import replayed, settings_for
 from tests.support.apps.mariadb import MariaDB
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port

@@ -20,7 +20,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from tests.connect.cdc.generated.pipeline import Pipeline
-from tests.connect.cdc.mysql.rig import settings_for
+from tests.connect.cdc.mysql.mysql_capture import settings_for
 from tests.streams.runtime.test_worker import working
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.mariadb import MariaDB

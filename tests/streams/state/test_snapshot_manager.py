@@ -33,7 +33,9 @@ class State:
         return PendingSnapshot(self.offset, "n by page", b"times", lambda: [pl.DataFrame({"n": [self.taken]})])
 
 
-class Rig:
+class SnapshottedTask:
+    """A task's state and its snapshots, on files in memory."""
+
     def __init__(self) -> None:
         self.files = MemoryFiles()
         self.now_ms = 0
@@ -51,32 +53,32 @@ class Rig:
 
 
 def test_a_snapshot_is_found_again_with_its_rows() -> None:
-    rig = Rig()
-    rig.take(last=True)
-    found = rig.started().find(PLACE, FITS, "n by page", unchanged)
+    task = SnapshottedTask()
+    task.take(last=True)
+    found = task.started().find(PLACE, FITS, "n by page", unchanged)
     assert found is not None
     assert (found.offset, found.times, next(iter(found.frames))["n"].to_list()) == (50, b"times", [1])
-    assert rig.started(0).find(PLACE, FITS, "n by page", unchanged) is None  # switched off
+    assert task.started(0).find(PLACE, FITS, "n by page", unchanged) is None  # switched off
 
 
 def test_only_changes_are_saved_and_not_too_often() -> None:
-    rig = Rig()
-    rig.take()
-    assert rig.state.taken == 0
-    rig.now_ms = 1000
-    rig.take()
-    rig.take()
-    assert rig.state.taken == 1
-    rig.now_ms = 2000
-    rig.take()
-    assert rig.state.taken == 1
-    rig.state.offset = 51
-    rig.now_ms = 3000
-    rig.take()
-    assert rig.state.taken == 2
-    rig.now_ms += 2 * HOUR_MS  # compaction goes on: the snapshot has to stay young
-    rig.take()
-    assert rig.state.taken == 3
+    task = SnapshottedTask()
+    task.take()
+    assert task.state.taken == 0
+    task.now_ms = 1000
+    task.take()
+    task.take()
+    assert task.state.taken == 1
+    task.now_ms = 2000
+    task.take()
+    assert task.state.taken == 1
+    task.state.offset = 51
+    task.now_ms = 3000
+    task.take()
+    assert task.state.taken == 2
+    task.now_ms += 2 * HOUR_MS  # compaction goes on: the snapshot has to stay young
+    task.take()
+    assert task.state.taken == 3
 
 
 @pytest.mark.parametrize(
@@ -97,34 +99,34 @@ def test_only_changes_are_saved_and_not_too_often() -> None:
 def test_a_snapshot_that_does_not_match_the_changelog_is_not_used(
     extent: ChangelogExtent, shape: str, after_ms: int, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    rig = Rig()
-    rig.take(last=True)
-    rig.now_ms += after_ms
+    task = SnapshottedTask()
+    task.take(last=True)
+    task.now_ms += after_ms
     with caplog.at_level(logging.WARNING):
-        assert rig.started().find(PLACE, extent, shape, unchanged) is None
+        assert task.started().find(PLACE, extent, shape, unchanged) is None
     assert said in caplog.text
     assert "the whole changelog is read instead" in caplog.text
 
 
 def test_a_damaged_snapshot_is_not_used(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
-    rig.take(last=True)
+    task = SnapshottedTask()
+    task.take(last=True)
     path = "/state/app/app-t-changelog-3.snapshot"
-    rig.files.write_file(path, rig.files.read_file(path)[:-1])
+    task.files.write_file(path, task.files.read_file(path)[:-1])
     with caplog.at_level(logging.WARNING):
-        assert rig.started().find(PLACE, FITS, "n by page", unchanged) is None
+        assert task.started().find(PLACE, FITS, "n by page", unchanged) is None
     assert "it is corrupt: it is truncated" in caplog.text
 
 
 def test_a_full_disk_is_logged_and_the_next_snapshot_succeeds(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
-    rig.files.capacity = 10
+    task = SnapshottedTask()
+    task.files.capacity = 10
     with caplog.at_level(logging.WARNING):
-        rig.take(last=True)
+        task.take(last=True)
     assert "cannot write snapshots to /state/app" in caplog.text
-    rig.files.capacity = None
-    rig.take(last=True)
-    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is not None
+    task.files.capacity = None
+    task.take(last=True)
+    assert task.started().find(PLACE, FITS, "n by page", unchanged) is not None
 
 
 @pytest.mark.parametrize(
@@ -150,10 +152,10 @@ def test_a_snapshot_needs_the_changelog_to_confirm_its_last_record(
     def changelog(last_record: str | None) -> FingerprintReader:
         return lambda offsets: {PLACE: RecordIdentity(3, last_record)} if last_record and offsets == {PLACE: 49} else {}
 
-    rig = Rig()
-    rig.snapshots._fingerprints = changelog(saved)
-    rig.take(last=True)
-    snapshot = rig.started().find(PLACE, FITS._replace(first=log_start), "n by page", changelog(current))
+    task = SnapshottedTask()
+    task.snapshots._fingerprints = changelog(saved)
+    task.take(last=True)
+    snapshot = task.started().find(PLACE, FITS._replace(first=log_start), "n by page", changelog(current))
     assert (snapshot is not None) is is_used
     assert warning in caplog.text if warning else not caplog.text
 
@@ -162,26 +164,26 @@ def test_a_snapshot_needs_the_changelog_to_confirm_its_last_record(
 def test_the_epoch_decides_if_the_last_record_and_the_log_start_are_gone(
     epoch_end: int, is_used: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    rig = Rig()
-    rig.take(last=True)
+    task = SnapshottedTask()
+    task.take(last=True)
     extent = FITS._replace(first=10, epoch_end={3: (3, epoch_end)}.get)
-    assert (rig.started().find(PLACE, extent, "n by page", lambda _: {}) is not None) is is_used
+    assert (task.started().find(PLACE, extent, "n by page", lambda _: {}) is not None) is is_used
     assert "Delete it" not in caplog.text
 
 
 def test_a_snapshot_of_an_empty_changelog_needs_no_confirmation() -> None:
-    rig = Rig()
-    rig.state.offset = 0
-    rig.take(last=True)
-    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is not None
+    task = SnapshottedTask()
+    task.state.offset = 0
+    task.take(last=True)
+    assert task.started().find(PLACE, FITS, "n by page", unchanged) is not None
 
 
 def test_no_snapshot_is_written_while_its_last_record_cannot_be_read(caplog: pytest.LogCaptureFixture) -> None:
     def unreachable(_offsets: object) -> dict[tuple[str, int], str]:
         raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "the broker is down")
 
-    rig = Rig()
-    rig.snapshots._fingerprints = unreachable
-    rig.take(last=True)
+    task = SnapshottedTask()
+    task.snapshots._fingerprints = unreachable
+    task.take(last=True)
     assert "the broker is down" in caplog.text
-    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is None
+    assert task.started().find(PLACE, FITS, "n by page", unchanged) is None

@@ -1,4 +1,4 @@
-"""One server of each kind for the run. Tests with `rig` run on MariaDB and on MySQL.
+"""One server of each kind for the run. Tests with `capture` run on MariaDB and on MySQL.
 
 PROVE_MYSQL_VERSION chooses MySQL's version: 8.0, 8.4 or 9, the default.
 """
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.mysql import MySQL
 
@@ -30,19 +30,19 @@ def binlog_mysql() -> Iterator[MariaDB]:
 
 
 @pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.external)])
-def rig(request: pytest.FixtureRequest) -> Rig:
+def capture(request: pytest.FixtureRequest) -> MySqlCapture:
     server: MariaDB = request.getfixturevalue(f"binlog_{request.param}")
     server.emptied()
-    return Rig(server)
+    return MySqlCapture(server)
 
 
 @pytest.fixture
-def mariadb_rig(binlog_mariadb: MariaDB) -> Rig:
+def mariadb_capture(binlog_mariadb: MariaDB) -> MySqlCapture:
     binlog_mariadb.emptied()
-    return Rig(binlog_mariadb)
+    return MySqlCapture(binlog_mariadb)
 
 
 @pytest.fixture
-def mysql_rig(binlog_mysql: MariaDB) -> Rig:
+def mysql_capture(binlog_mysql: MariaDB) -> MySqlCapture:
     binlog_mysql.emptied()
-    return Rig(binlog_mysql)
+    return MySqlCapture(binlog_mysql)

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from moldau.serialization.changes.snapshot_marks import SnapshotState, find_mark
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 
 
 def steps_of(record: Any) -> list[list[Any]]:
@@ -14,10 +14,10 @@ def steps_of(record: Any) -> list[list[Any]]:
     return [step[:2] for step in json.loads(dict(record.headers).get("moldau.renames", "[]"))]
 
 
-def copy_of(rig: Rig, table: str) -> list[dict[str, Any]]:
+def copy_of(capture: MySqlCapture, table: str) -> list[dict[str, Any]]:
     rows: list[tuple[int, dict[str, Any]]] = []  # each with the id of the snapshot under which it was written
     applied = 0
-    for record in rig.records:
+    for record in capture.records:
         if record.topic != f"db.shop.{table}":
             continue
         steps = steps_of(record)
@@ -40,17 +40,17 @@ def copy_of(rig: Rig, table: str) -> list[dict[str, Any]]:
     return [row for _, row in rows]
 
 
-def assert_equal(rig: Rig, *tables: str) -> None:
+def assert_equal(capture: MySqlCapture, *tables: str) -> None:
     """The copies have the source's rows. A column that a row lacks is NULL."""
     for table in tables:
-        names = [row[0] for row in rig.sql(f"SHOW COLUMNS FROM {table}")]
-        copied = copy_of(rig, table)
+        names = [row[0] for row in capture.sql(f"SHOW COLUMNS FROM {table}")]
+        copied = copy_of(capture, table)
         assert {name for row in copied for name in row} <= set(names), table
         rows = sorted((tuple(row.get(name) for name in names) for row in copied), key=repr)
-        assert rows == sorted(rig.sql(f"SELECT * FROM {table}"), key=repr), table
+        assert rows == sorted(capture.sql(f"SELECT * FROM {table}"), key=repr), table
 
 
-def read_tables(rig: Rig, start: int) -> set[str]:
+def read_tables(capture: MySqlCapture, start: int) -> set[str]:
     """The tables of which a snapshot gave rows from this record on."""
-    values = [record.value for record in rig.records[start:] if record.value]
+    values = [record.value for record in capture.records[start:] if record.value]
     return {value["source"]["table"] for value in values if value.get("op") == "r"}

@@ -14,7 +14,7 @@ from unittest.mock import ANY
 import pytest
 
 from tests.connect.cdc.mysql import every_type
-from tests.connect.cdc.mysql.rig import Rig, settings_for
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture, settings_for
 from tests.connect.converters.captured import converters, encoded
 from tests.support.apps.debezium import Debezium
 from tests.support.apps.debezium_recordings import assert_equal_records, record_if_asked, recorded, repeatable
@@ -51,11 +51,11 @@ def debezium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Debezium]:
         yield worker
 
 
-def config(rig: Rig, debezium: Debezium, prefix: str, server_id: int) -> dict[str, str]:
-    is_mysql = isinstance(rig.server, MySQL)
+def config(capture: MySqlCapture, debezium: Debezium, prefix: str, server_id: int) -> dict[str, str]:
+    is_mysql = isinstance(capture.server, MySQL)
     name = "mysql.MySqlConnector" if is_mysql else "mariadb.MariaDbConnector"
     return {
-        **settings_for(rig.server),
+        **settings_for(capture.server),
         "connector.class": f"io.debezium.connector.{name}",
         "database.ssl.mode": "preferred" if is_mysql else "disable",
         "database.server.id": str(server_id),
@@ -108,12 +108,12 @@ def read(debezium: Debezium, prefix: str, variant: str) -> dict[str, list[dict[s
     }
 
 
-def columns_of(rig: Rig) -> Any:
-    return every_type.of_mysql(rig.server.version) if isinstance(rig.server, MySQL) else every_type.MARIADB
+def columns_of(capture: MySqlCapture) -> Any:
+    return every_type.of_mysql(capture.server.version) if isinstance(capture.server, MySQL) else every_type.MARIADB
 
 
-def recording_of(rig: Rig, variant: str) -> str:
-    return f"mysql-{rig.server.version}-{variant}" if isinstance(rig.server, MySQL) else f"mariadb-{variant}"
+def recording_of(capture: MySqlCapture, variant: str) -> str:
+    return f"mysql-{capture.server.version}-{variant}" if isinstance(capture.server, MySQL) else f"mariadb-{variant}"
 
 
 def _paths(path: str, value: Any) -> Iterator[tuple[str, Any]]:
@@ -129,73 +129,75 @@ def _paths(path: str, value: Any) -> Iterator[tuple[str, Any]]:
 
 
 @pytest.mark.prove
-def test_the_records_are_debeziums(rig: Rig, debezium: Debezium, tmp_path: Path) -> None:
-    kind = type(rig.server).__name__
-    columns = columns_of(rig)
-    rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
+def test_the_records_are_debeziums(capture: MySqlCapture, debezium: Debezium, tmp_path: Path) -> None:
+    kind = type(capture.server).__name__
+    columns = columns_of(capture)
+    capture.sql(every_type.create(columns), *every_type.inserts(columns, 1))
     ours = []
     for number, (variant, more) in enumerate(VARIANTS.items()):
         theirs = f"theirs{kind}{variant}"
-        debezium.create(theirs, config(rig, debezium, theirs, 100 + number) | more)
+        debezium.create(theirs, config(capture, debezium, theirs, 100 + number) | more)
         name = f"moldau{kind}{variant}"
-        ours.append({"name": name, "config": config(rig, debezium, name, 200 + number) | more})
+        ours.append({"name": name, "config": config(capture, debezium, name, 200 + number) | more})
     run_once(tmp_path, debezium.bootstrap, ours)
     for variant in VARIANTS:
         debezium.read(f"theirs{kind}{variant}.shop.every_type", 4)
-    rig.sql(*every_type.inserts(columns, 11), *CHANGES)
+    capture.sql(*every_type.inserts(columns, 11), *CHANGES)
     run_once(tmp_path, debezium.bootstrap, ours)
     theirs = {variant: read(debezium, f"theirs{kind}{variant}", variant) for variant in VARIANTS}
     for variant in VARIANTS:
         debezium.request("DELETE", f"/connectors/theirs{kind}{variant}")
     for variant in VARIANTS:
-        record_if_asked(recording_of(rig, variant), repeatable(theirs[variant]))
+        record_if_asked(recording_of(capture, variant), repeatable(theirs[variant]))
         assert_equal_records(read(debezium, f"moldau{kind}{variant}", variant), theirs[variant])
 
 
 @pytest.mark.parametrize("variant", VARIANTS)
-def test_the_records_equal_those_recorded_from_debezium(rig: Rig, variant: str) -> None:
-    if isinstance(rig.server, MySQL) and rig.server.version != "9":
+def test_the_records_equal_those_recorded_from_debezium(capture: MySqlCapture, variant: str) -> None:
+    if isinstance(capture.server, MySQL) and capture.server.version != "9":
         pytest.skip("only MySQL 9 is recorded")
-    columns = columns_of(rig)
+    columns = columns_of(capture)
     prefix = "ourprefix"
-    rig.settings |= {"skipped.operations": "none", "topic.prefix": prefix, **VARIANTS[variant]}
-    rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
-    rig.run()
-    rig.sql(*every_type.inserts(columns, 11), *CHANGES)
-    rig.run()
+    capture.settings |= {"skipped.operations": "none", "topic.prefix": prefix, **VARIANTS[variant]}
+    capture.sql(every_type.create(columns), *every_type.inserts(columns, 1))
+    capture.run()
+    capture.sql(*every_type.inserts(columns, 11), *CHANGES)
+    capture.run()
     ours = defaultdict(list)
-    for record in encoded(rig.records, converters("JsonConverter") | REPLACES_NULLS):
+    for record in encoded(capture.records, converters("JsonConverter") | REPLACES_NULLS):
         ours[record.topic.partition(".")[2]].append(fields(prefix, record.key, record.value, record.headers))
-    assert_equal_records(repeatable(ours), recorded(recording_of(rig, variant)))
+    assert_equal_records(repeatable(ours), recorded(recording_of(capture, variant)))
 
 
-def write_transaction(rig: Rig) -> dict[str, Any]:
+def write_transaction(capture: MySqlCapture) -> dict[str, Any]:
     """Insert the rows 1 to 4, and return the offset that Debezium stores after the last one."""
-    ((gtids,),) = rig.sql("SELECT @@gtid_executed" if isinstance(rig.server, MySQL) else "SELECT @@gtid_binlog_pos")
-    rig.sql("BEGIN", "INSERT INTO items VALUES (1)", "INSERT INTO items VALUES (2), (3), (4)", "COMMIT")
-    file = rig.sql("SHOW BINARY LOGS")[-1][0]
-    begin = max(pos for _, pos, *_, text in rig.sql(f"SHOW BINLOG EVENTS IN '{file}'") if text.startswith("BEGIN"))
+    ((gtids,),) = capture.sql(
+        "SELECT @@gtid_executed" if isinstance(capture.server, MySQL) else "SELECT @@gtid_binlog_pos"
+    )
+    capture.sql("BEGIN", "INSERT INTO items VALUES (1)", "INSERT INTO items VALUES (2), (3), (4)", "COMMIT")
+    file = capture.sql("SHOW BINARY LOGS")[-1][0]
+    begin = max(pos for _, pos, *_, text in capture.sql(f"SHOW BINLOG EVENTS IN '{file}'") if text.startswith("BEGIN"))
     return {"ts_sec": ANY, "file": file, "pos": begin, "gtids": gtids, "row": 3, "server_id": 1, "event": 4}
 
 
 @pytest.mark.parametrize("by_file", ["false", "true"])
-def test_it_takes_over_debeziums_offset(rig: Rig, by_file: str) -> None:
-    rig.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
-    stored = write_transaction(rig) | {"ts_sec": 1798684178}
-    rig.sql("INSERT INTO items VALUES (5)")
-    rig.settings["gtid.ignore.on.recovery"] = by_file
+def test_it_takes_over_debeziums_offset(capture: MySqlCapture, by_file: str) -> None:
+    capture.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
+    stored = write_transaction(capture) | {"ts_sec": 1798684178}
+    capture.sql("INSERT INTO items VALUES (5)")
+    capture.settings["gtid.ignore.on.recovery"] = by_file
     for row, rest in ((3, [5]), (1, [3, 4, 5])):
-        rig.position = stored | {"row": row}
-        assert [item["id"] for _, item in rig.run()] == rest, stored
+        capture.position = stored | {"row": row}
+        assert [item["id"] for _, item in capture.run()] == rest, stored
 
 
 @pytest.mark.prove
-def test_debezium_stores_the_offset_that_is_taken_over(rig: Rig, debezium: Debezium) -> None:
-    name = f"before{type(rig.server).__name__}"
-    rig.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
-    debezium.create(name, config(rig, debezium, name, 300))
+def test_debezium_stores_the_offset_that_is_taken_over(capture: MySqlCapture, debezium: Debezium) -> None:
+    name = f"before{type(capture.server).__name__}"
+    capture.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
+    debezium.create(name, config(capture, debezium, name, 300))
     debezium.read(f"{name}.shop.items", 1)
-    expected = write_transaction(rig)
+    expected = write_transaction(capture)
 
     def offset() -> Any:
         return next((each["offset"] for each in debezium.request("GET", f"/connectors/{name}/offsets")["offsets"]), {})

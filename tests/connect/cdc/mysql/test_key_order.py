@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.connect.cdc.mysql.copies import assert_equal
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 
 pytestmark = pytest.mark.external
 
@@ -18,26 +18,26 @@ KEYS = {
 
 
 @pytest.mark.parametrize("kind", KEYS)
-def test_a_resumed_snapshot_and_chunks_read_each_row_once(mariadb_rig: Rig, kind: str) -> None:
-    rig = mariadb_rig
+def test_a_resumed_snapshot_and_chunks_read_each_row_once(mariadb_capture: MySqlCapture, kind: str) -> None:
+    capture = mariadb_capture
     keys = KEYS[kind]
-    rig.sql(f"CREATE TABLE t (k {kind} PRIMARY KEY)", f"INSERT INTO t VALUES ({'), ('.join(keys)})")
-    rig.settings |= {"max.batch.size": "2", "incremental.snapshot.chunk.size": "2"}
-    rig.run(records=1)
-    rig.run()
-    assert len(rig.changes()) == len(keys)
-    rig.sql("ALTER TABLE t ADD z INT DEFAULT 1")
-    rig.run(records=2 * len(keys))
-    assert len(rig.changes()) == 2 * len(keys)
-    assert_equal(rig, "t")
+    capture.sql(f"CREATE TABLE t (k {kind} PRIMARY KEY)", f"INSERT INTO t VALUES ({'), ('.join(keys)})")
+    capture.settings |= {"max.batch.size": "2", "incremental.snapshot.chunk.size": "2"}
+    capture.run(records=1)
+    capture.run()
+    assert len(capture.changes()) == len(keys)
+    capture.sql("ALTER TABLE t ADD z INT DEFAULT 1")
+    capture.run(records=2 * len(keys))
+    assert len(capture.changes()) == 2 * len(keys)
+    assert_equal(capture, "t")
 
 
-def test_a_change_of_an_unread_row_with_a_plain_key_comes_only_in_the_snapshot(mariadb_rig: Rig) -> None:
-    rig = mariadb_rig
-    rig.sql(
+def test_a_change_of_an_unread_row_with_a_plain_key_comes_only_in_the_snapshot(mariadb_capture: MySqlCapture) -> None:
+    capture = mariadb_capture
+    capture.sql(
         "CREATE TABLE t (k CHAR(3) CHARSET ascii PRIMARY KEY, n INT)", "INSERT INTO t (k) VALUES ('a'), ('b'), ('c')"
     )
-    rig.settings["max.batch.size"] = "1"
-    rig.run(records=1)
-    rig.sql("UPDATE t SET n = 1 WHERE k <> 'b'")
-    assert [(op, row["k"]) for op, row in rig.run()] == [("u", "a"), ("r", "b"), ("r", "c")]
+    capture.settings["max.batch.size"] = "1"
+    capture.run(records=1)
+    capture.sql("UPDATE t SET n = 1 WHERE k <> 'b'")
+    assert [(op, row["k"]) for op, row in capture.run()] == [("u", "a"), ("r", "b"), ("r", "c")]

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from moldau.connect.cdc.mysql import capture
+from moldau.connect.cdc.mysql import capture as capture_module
 from moldau.connect.cdc.mysql.offset_check import ServerHistory
 from moldau.connect.cdc.mysql.offsets import GtidSet, stored_place
 from moldau.connect.cdc.mysql.server import Server
 from moldau.connect.cdc.mysql.source import MariaDbSource
 from moldau.connect.connector import StoredStop
 from moldau.core.base.errors import ConfigError
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.mysql import MySQL
 from tests.support.waiting import wait_until
@@ -56,17 +56,17 @@ def second_server(kind: str) -> Iterator[MariaDB]:
 
 
 @pytest.fixture
-def rig(own_server: MariaDB) -> Rig:
+def capture(own_server: MariaDB) -> MySqlCapture:
     own_server.emptied()
     own_server.reset_binlog()
     own_server.execute(ITEMS)
-    return Rig(own_server)
+    return MySqlCapture(own_server)
 
 
 @pytest.fixture(params=["by_gtids", "by_file"])
-def either_rig(rig: Rig, request: pytest.FixtureRequest) -> Rig:
-    rig.settings["gtid.ignore.on.recovery"] = str(request.param == "by_file")
-    return rig
+def either_capture(capture: MySqlCapture, request: pytest.FixtureRequest) -> MySqlCapture:
+    capture.settings["gtid.ignore.on.recovery"] = str(request.param == "by_file")
+    return capture
 
 
 class Replica:
@@ -95,8 +95,8 @@ class Replica:
 
 
 @pytest.fixture
-def replica(rig: Rig, second_server: MariaDB) -> Iterator[Replica]:
-    replica = Replica(second_server, rig.server)
+def replica(capture: MySqlCapture, second_server: MariaDB) -> Iterator[Replica]:
+    replica = Replica(second_server, capture.server)
     yield replica
     replica.promote()
 
@@ -117,165 +117,167 @@ def purge(server: MariaDB) -> None:
         server.execute("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{logs[-1][0]}'")
 
 
-def assert_stops(rig: Rig) -> None:
+def assert_stops(capture: MySqlCapture) -> None:
     """It stops without a record; when_needed then reads the table and tells sinks to remove the other rows."""
-    before = len(rig.records), rig.position
+    before = len(capture.records), capture.position
     with pytest.raises(StoredStop, match=WAY_ON):
-        rig.run()
-    assert (len(rig.records), rig.position) == before
-    rig.settings["snapshot.mode"] = "when_needed"
-    assert ids(rig.run()) == [f"r{number}" for (number,) in rig.sql("SELECT id FROM items ORDER BY id")]
-    assert "moldau.snapshot" in dict(rig.records[-1].headers)
-    rig.settings["snapshot.mode"] = "initial"
-    insert(rig.server, 99)
-    assert ids(rig.run()) == ["c99"]
+        capture.run()
+    assert (len(capture.records), capture.position) == before
+    capture.settings["snapshot.mode"] = "when_needed"
+    assert ids(capture.run()) == [f"r{number}" for (number,) in capture.sql("SELECT id FROM items ORDER BY id")]
+    assert "moldau.snapshot" in dict(capture.records[-1].headers)
+    capture.settings["snapshot.mode"] = "initial"
+    insert(capture.server, 99)
+    assert ids(capture.run()) == ["c99"]
 
 
 @pytest.mark.parametrize(
     "new_rows", [pytest.param(1, marks=prove), 2, pytest.param(5, marks=prove)], ids=["shorter", "as_long", "longer"]
 )
 @pytest.mark.parametrize("is_streamed", [True, False], ids=["streamed", "in_snapshot"])
-def test_a_reset_binlog_stops_it_however_far_it_has_grown(either_rig: Rig, new_rows: int, is_streamed: bool) -> None:
-    rig = either_rig
+def test_a_reset_binlog_stops_it_however_far_it_has_grown(
+    either_capture: MySqlCapture, new_rows: int, is_streamed: bool
+) -> None:
+    capture = either_capture
     if is_streamed:
-        rig.run()
-    insert(rig.server, 1, 2)
-    rig.run(records=2)
-    rig.sql("DROP TABLE items")
-    rig.server.reset_binlog()
-    rig.sql(ITEMS)
-    insert(rig.server, *range(11, 11 + new_rows))
-    assert_stops(rig)
+        capture.run()
+    insert(capture.server, 1, 2)
+    capture.run(records=2)
+    capture.sql("DROP TABLE items")
+    capture.server.reset_binlog()
+    capture.sql(ITEMS)
+    insert(capture.server, *range(11, 11 + new_rows))
+    assert_stops(capture)
 
 
-def test_a_restored_server_stops_it_after_using_the_same_gtids_again(rig: Rig) -> None:
-    backup = rig.server.back_up()
-    rig.run()
-    insert(rig.server, 1, 2)
-    rig.run()
-    position = rig.position
-    rig.server.restore(backup)
-    insert(rig.server, 11, 12, 13)
+def test_a_restored_server_stops_it_after_using_the_same_gtids_again(capture: MySqlCapture) -> None:
+    backup = capture.server.back_up()
+    capture.run()
+    insert(capture.server, 1, 2)
+    capture.run()
+    position = capture.position
+    capture.server.restore(backup)
+    insert(capture.server, 11, 12, 13)
     for by_file in (False, True):
-        rig.position, rig.settings["gtid.ignore.on.recovery"] = position, str(by_file)
-        rig.sql("DELETE FROM items WHERE id = 99")
-        assert_stops(rig)
+        capture.position, capture.settings["gtid.ignore.on.recovery"] = position, str(by_file)
+        capture.sql("DELETE FROM items WHERE id = 99")
+        assert_stops(capture)
 
 
 @pytest.mark.external
-def test_a_reset_stops_it_although_the_offsets_file_is_purged(rig: Rig) -> None:
-    rig.run()
-    insert(rig.server, 1, 2)
-    rig.run()
-    rig.sql("DROP TABLE items")
-    rig.server.reset_binlog()
-    rig.sql(ITEMS)
-    insert(rig.server, 11)
-    purge(rig.server)
-    insert(rig.server, 12, 13)
-    assert_stops(rig)
+def test_a_reset_stops_it_although_the_offsets_file_is_purged(capture: MySqlCapture) -> None:
+    capture.run()
+    insert(capture.server, 1, 2)
+    capture.run()
+    capture.sql("DROP TABLE items")
+    capture.server.reset_binlog()
+    capture.sql(ITEMS)
+    insert(capture.server, 11)
+    purge(capture.server)
+    insert(capture.server, 12, 13)
+    assert_stops(capture)
 
 
-def test_a_reset_during_the_snapshot_stops_it_before_the_stream(rig: Rig) -> None:
-    insert(rig.server, 1, 2)
-    rig.settings["max.batch.size"] = "1"
-    with rig.running():
-        rig.poll_until(lambda: rig.records)
-        rig.server.reset_binlog()
-        insert(rig.server, *range(11, 17))
+def test_a_reset_during_the_snapshot_stops_it_before_the_stream(capture: MySqlCapture) -> None:
+    insert(capture.server, 1, 2)
+    capture.settings["max.batch.size"] = "1"
+    with capture.running():
+        capture.poll_until(lambda: capture.records)
+        capture.server.reset_binlog()
+        insert(capture.server, *range(11, 17))
         with pytest.raises(StoredStop, match=WAY_ON):
-            rig.poll_until(lambda: len(rig.records) > 2)
+            capture.poll_until(lambda: len(capture.records) > 2)
 
 
 @pytest.mark.external
 @pytest.mark.parametrize("new_rows", [0, 6])
 def test_a_reset_beside_the_running_stream_is_noticed(
-    either_rig: Rig, new_rows: int, monkeypatch: pytest.MonkeyPatch
+    either_capture: MySqlCapture, new_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig = either_rig
-    monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
-    rig.run()
-    with rig.running():
-        insert(rig.server, 1)
-        rig.poll_until(lambda: rig.records)
-        rig.server.reset_binlog()
-        insert(rig.server, *range(11, 11 + new_rows))
+    capture = either_capture
+    monkeypatch.setattr(capture_module, "_SERVER_CHECK_S", 0.0)
+    capture.run()
+    with capture.running():
+        insert(capture.server, 1)
+        capture.poll_until(lambda: capture.records)
+        capture.server.reset_binlog()
+        insert(capture.server, *range(11, 11 + new_rows))
         with pytest.raises((ConfigError, ConnectionError)):
-            rig.poll_until(lambda: len(rig.records) > 1)
-    assert_stops(rig)
+            capture.poll_until(lambda: len(capture.records) > 1)
+    assert_stops(capture)
 
 
 @pytest.mark.external
-def test_a_crash_a_rotation_and_a_purge_of_read_files_do_not_stop_it(rig: Rig) -> None:
-    rig.run()
-    insert(rig.server, 1)
-    rig.run()
-    rig.server.kill()
-    rig.server.start()
+def test_a_crash_a_rotation_and_a_purge_of_read_files_do_not_stop_it(capture: MySqlCapture) -> None:
+    capture.run()
+    insert(capture.server, 1)
+    capture.run()
+    capture.server.kill()
+    capture.server.start()
     for number, by_file in ((2, True), (3, False)):
-        rig.settings["gtid.ignore.on.recovery"] = str(by_file)
-        insert(rig.server, number)
-        with rig.running():
-            newest = rig.sql("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
-            rig.poll_until(lambda newest=newest: rig.position and rig.position["file"] == newest)
+        capture.settings["gtid.ignore.on.recovery"] = str(by_file)
+        insert(capture.server, number)
+        with capture.running():
+            newest = capture.sql("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
+            capture.poll_until(lambda newest=newest: capture.position and capture.position["file"] == newest)
         statements = ("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{newest}'", "SHOW BINARY LOGS")
-        wait_until(lambda statements=statements, newest=newest: rig.sql(*statements)[0][0] == newest)
-    rig.run()
-    purge(rig.server)  # also the offset's own file, which has no more transactions
-    insert(rig.server, 4)
-    rig.run()
-    assert ids(rig.changes()) == ["c1", "c2", "c3", "c4"]
+        wait_until(lambda statements=statements, newest=newest: capture.sql(*statements)[0][0] == newest)
+    capture.run()
+    purge(capture.server)  # also the offset's own file, which has no more transactions
+    insert(capture.server, 4)
+    capture.run()
+    assert ids(capture.changes()) == ["c1", "c2", "c3", "c4"]
 
 
-def test_an_offset_without_a_fingerprint_resumes_unless_the_log_is_shorter(either_rig: Rig) -> None:
-    rig = either_rig
+def test_an_offset_without_a_fingerprint_resumes_unless_the_log_is_shorter(either_capture: MySqlCapture) -> None:
+    capture = either_capture
     for number in (1, 2):
-        insert(rig.server, number)
-        rig.run()
-        assert rig.position is not None
-        rig.position = {key: value for key, value in rig.position.items() if key != "moldau_fingerprint"}
-    assert ids(rig.changes()) == ["r1", "c2"]
-    rig.server.reset_binlog()
-    assert_stops(rig)
+        insert(capture.server, number)
+        capture.run()
+        assert capture.position is not None
+        capture.position = {key: value for key, value in capture.position.items() if key != "moldau_fingerprint"}
+    assert ids(capture.changes()) == ["r1", "c2"]
+    capture.server.reset_binlog()
+    assert_stops(capture)
 
 
-def test_an_altered_offset_resumes_although_it_keeps_the_fingerprint(rig: Rig) -> None:
-    rig.run()
-    earlier = rig.position
-    insert(rig.server, 1)
-    rig.run()
-    stale = rig.position
+def test_an_altered_offset_resumes_although_it_keeps_the_fingerprint(capture: MySqlCapture) -> None:
+    capture.run()
+    earlier = capture.position
+    insert(capture.server, 1)
+    capture.run()
+    stale = capture.position
     assert earlier is not None
     assert stale is not None
-    rig.sql("DROP TABLE items")
-    rig.server.reset_binlog()
-    rig.sql(ITEMS)
-    insert(rig.server, 2)
-    rig.position = {**stale, **{key: earlier[key] for key in ("file", "pos", "gtids")}}
-    assert ids(rig.run()) == ["c2"]
+    capture.sql("DROP TABLE items")
+    capture.server.reset_binlog()
+    capture.sql(ITEMS)
+    insert(capture.server, 2)
+    capture.position = {**stale, **{key: earlier[key] for key in ("file", "pos", "gtids")}}
+    assert ids(capture.run()) == ["c2"]
 
 
 @external
 def test_a_reset_and_a_restore_stop_it_on_a_server_without_gtids() -> None:
-    rig = Rig(MySQL(settings="gtid_mode = OFF"))
+    capture = MySqlCapture(MySQL(settings="gtid_mode = OFF"))
     try:
         for first in (1, 11):  # the two files may be of the same second
-            rig.server.emptied()
-            rig.server.reset_binlog()
-            rig.sql(ITEMS)
-            insert(rig.server, first, first + 1)
-            if rig.position is None:
-                rig.run()
-        assert_stops(rig)
-        backup = rig.server.back_up()
-        rig.sql("DELETE FROM items WHERE id = 99")
-        assert ids(rig.run()) == ["d99"]
-        rig.server.restore(backup)
-        rig.sql("DELETE FROM items")
-        insert(rig.server, 21, 22)
-        assert_stops(rig)
+            capture.server.emptied()
+            capture.server.reset_binlog()
+            capture.sql(ITEMS)
+            insert(capture.server, first, first + 1)
+            if capture.position is None:
+                capture.run()
+        assert_stops(capture)
+        backup = capture.server.back_up()
+        capture.sql("DELETE FROM items WHERE id = 99")
+        assert ids(capture.run()) == ["d99"]
+        capture.server.restore(backup)
+        capture.sql("DELETE FROM items")
+        insert(capture.server, 21, 22)
+        assert_stops(capture)
     finally:
-        rig.server.stop()
+        capture.server.stop()
 
 
 def test_a_stored_fingerprint_is_read_whole() -> None:
@@ -289,97 +291,97 @@ def test_a_stored_fingerprint_is_read_whole() -> None:
     assert history.position(stored_place(position)) == {"moldau_fingerprint": fingerprint}
 
 
-def move_to(rig: Rig, server: MariaDB) -> None:
-    rig.server, rig.sql, rig.settings["database.port"] = server, server.execute, str(server.port)
+def move_to(capture: MySqlCapture, server: MariaDB) -> None:
+    capture.server, capture.sql, capture.settings["database.port"] = server, server.execute, str(server.port)
 
 
 @pytest.mark.external
-def test_a_clean_failover_does_not_stop_it(rig: Rig, replica: Replica) -> None:
-    rig.run()
-    rig.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
-    rig.run()
-    insert(rig.server, 2)
+def test_a_clean_failover_does_not_stop_it(capture: MySqlCapture, replica: Replica) -> None:
+    capture.run()
+    capture.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
+    capture.run()
+    insert(capture.server, 2)
     replica.catch_up()
     replica.promote()
-    move_to(rig, replica.server)
-    insert(rig.server, 3)
-    assert ids(rig.run()) == ["c2", "c3"]
-    insert(rig.server, 4)
-    assert ids(rig.run()) == ["c4"]
+    move_to(capture, replica.server)
+    insert(capture.server, 3)
+    assert ids(capture.run()) == ["c2", "c3"]
+    insert(capture.server, 4)
+    assert ids(capture.run()) == ["c4"]
 
 
 @pytest.mark.external
-def test_a_lagging_replica_is_awaited_and_stops_it_once_promoted(rig: Rig, replica: Replica) -> None:
+def test_a_lagging_replica_is_awaited_and_stops_it_once_promoted(capture: MySqlCapture, replica: Replica) -> None:
     replica.catch_up()
     replica.server.execute("STOP REPLICA IO_THREAD")
-    rig.run()
-    insert(rig.server, 1)
-    rig.run()
-    move_to(rig, replica.server)
-    if not isinstance(rig.server, MySQL):  # MariaDB counts a replica as running by its other thread
-        rig.sql("STOP REPLICA", "CHANGE MASTER TO MASTER_DELAY = 1000", "START REPLICA")
+    capture.run()
+    insert(capture.server, 1)
+    capture.run()
+    move_to(capture, replica.server)
+    if not isinstance(capture.server, MySQL):  # MariaDB counts a replica as running by its other thread
+        capture.sql("STOP REPLICA", "CHANGE MASTER TO MASTER_DELAY = 1000", "START REPLICA")
     with pytest.raises(ConfigError, match="waits for this replica") as raised:
-        rig.run()
+        capture.run()
     assert not isinstance(raised.value, StoredStop)
-    rig.sql("STOP REPLICA", *([] if isinstance(rig.server, MySQL) else ["CHANGE MASTER TO MASTER_DELAY = 0"]))
+    capture.sql("STOP REPLICA", *([] if isinstance(capture.server, MySQL) else ["CHANGE MASTER TO MASTER_DELAY = 0"]))
     replica.promote()
-    insert(rig.server, 11, 12, 13)
-    assert_stops(rig)
+    insert(capture.server, 11, 12, 13)
+    assert_stops(capture)
 
 
 @pytest.mark.external
-def test_the_replica_of_a_reset_primary_stops_it(rig: Rig, replica: Replica) -> None:
-    rig.run()
-    rig.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
-    rig.run()
-    rig.sql("DROP TABLE items")
-    rig.server.reset_binlog()
-    rig.sql(ITEMS)
-    insert(rig.server, 11, 12)
+def test_the_replica_of_a_reset_primary_stops_it(capture: MySqlCapture, replica: Replica) -> None:
+    capture.run()
+    capture.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
+    capture.run()
+    capture.sql("DROP TABLE items")
+    capture.server.reset_binlog()
+    capture.sql(ITEMS)
+    insert(capture.server, 11, 12)
     replica.catch_up()
     replica.promote()
-    move_to(rig, replica.server)
-    assert_stops(rig)
+    move_to(capture, replica.server)
+    assert_stops(capture)
 
 
 @pytest.fixture
-def unlogged_replica(kind: str, rig: Rig) -> Iterator[Replica]:
+def unlogged_replica(kind: str, capture: MySqlCapture) -> Iterator[Replica]:
     server = SERVERS[kind]("server_id = 3\nlog_slave_updates = OFF")
-    yield Replica(server, rig.server)
+    yield Replica(server, capture.server)
     server.stop()
 
 
 @pytest.mark.external
 def test_a_replica_that_logs_no_updates_stops_it(
-    rig: Rig, unlogged_replica: Replica, monkeypatch: pytest.MonkeyPatch
+    capture: MySqlCapture, unlogged_replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
-    primary = rig.server
+    monkeypatch.setattr(capture_module, "_SERVER_CHECK_S", 0.0)
+    primary = capture.server
     replica = unlogged_replica
-    move_to(rig, replica.server)
+    move_to(capture, replica.server)
     replica.catch_up()
     with pytest.raises(ConfigError, match=r"Add log_(slave|replica)_updates=ON") as raised:
-        rig.run()
+        capture.run()
     assert not isinstance(raised.value, StoredStop)
     for harmless in ({"snapshot.mode": "initial_only"}, {"replica.updates.required": "false"}):
-        other = Rig(replica.server)
+        other = MySqlCapture(replica.server)
         other.settings |= harmless
         other.run()
-    assert other.source.stop_scope != rig.source.stop_scope  # so that setting clears a stored stop
+    assert other.source.stop_scope != capture.source.stop_scope  # so that setting clears a stored stop
 
-    rig.sql("STOP REPLICA")
-    rig.run()
-    with rig.running():  # it becomes a replica beside the stream
-        rig.poll()
+    capture.sql("STOP REPLICA")
+    capture.run()
+    with capture.running():  # it becomes a replica beside the stream
+        capture.poll()
         replica.catch_up()
         with pytest.raises(StoredStop, match=rf"_updates=ON.*{WAY_ON}"):
-            rig.poll_until(lambda: False)
+            capture.poll_until(lambda: False)
 
     insert(primary, 1)  # it was one only while the connector was stopped
     replica.catch_up()
     replica.promote()
     with pytest.raises(ConfigError, match=WAY_ON):
-        rig.run()
+        capture.run()
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from moldau.connect.cdc.mysql.source import MySqlSource
 from moldau.connect.cdc.mysql.sql.statements import parse_statement
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 
 UUID = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 LEAST = {"database.hostname": "db", "database.user": "capture", "topic.prefix": "db"}
@@ -85,59 +85,65 @@ def test_a_statement_is_parsed_into_its_kind_and_tables(text: str, kind: str, ta
 
 
 @pytest.mark.slow
-def test_the_statements_in_the_message_prepare_the_server_and_the_user(rig: Rig) -> None:
-    rig.sql("CREATE TABLE a (id INT PRIMARY KEY)", "INSERT INTO a VALUES (1)")
-    rig.sql("CREATE USER capture@localhost IDENTIFIED BY 'pä;ss'", "SET GLOBAL binlog_row_metadata = MINIMAL")
+def test_the_statements_in_the_message_prepare_the_server_and_the_user(capture: MySqlCapture) -> None:
+    capture.sql("CREATE TABLE a (id INT PRIMARY KEY)", "INSERT INTO a VALUES (1)")
+    capture.sql("CREATE USER capture@localhost IDENTIFIED BY 'pä;ss'", "SET GLOBAL binlog_row_metadata = MINIMAL")
     try:
-        rig.settings |= {"database.user": "capture", "database.password": "wrong"}
+        capture.settings |= {"database.user": "capture", "database.password": "wrong"}
         with pytest.raises(ConfigError, match=r"check database\.user and database\.password"):
-            rig.run()
-        rig.settings |= {"database.password": "pä;ss", "database.ssl.mode": "preferred"}
+            capture.run()
+        capture.settings |= {"database.password": "pä;ss", "database.ssl.mode": "preferred"}
         with pytest.raises(ConfigError, match="not set up for capture") as raised:
-            rig.run()
-        rig.sql(*re.findall(r"(?:SET|GRANT) [^;]*", str(raised.value)))
-        rig.run()
-        rig.sql("DELETE FROM a")
-        rig.run()
-        assert [op for op, _ in rig.changes()] == ["r", "d"]
-        rig.sql("REVOKE REPLICATION SLAVE ON *.* FROM capture@localhost")
+            capture.run()
+        capture.sql(*re.findall(r"(?:SET|GRANT) [^;]*", str(raised.value)))
+        capture.run()
+        capture.sql("DELETE FROM a")
+        capture.run()
+        assert [op for op, _ in capture.changes()] == ["r", "d"]
+        capture.sql("REVOKE REPLICATION SLAVE ON *.* FROM capture@localhost")
         with pytest.raises(ConfigError, match=r"GRANT SELECT, .*REPLICATION SLAVE"):
-            rig.run()
+            capture.run()
     finally:
-        rig.sql("DROP USER capture@localhost", "SET GLOBAL binlog_row_metadata = FULL")
+        capture.sql("DROP USER capture@localhost", "SET GLOBAL binlog_row_metadata = FULL")
 
 
 @pytest.mark.slow
-def test_rows_that_were_logged_without_names_are_refused(rig: Rig) -> None:
-    rig.sql("CREATE TABLE a (id INT PRIMARY KEY)")
-    rig.run()
+def test_rows_that_were_logged_without_names_are_refused(capture: MySqlCapture) -> None:
+    capture.sql("CREATE TABLE a (id INT PRIMARY KEY)")
+    capture.run()
     full = "SET GLOBAL binlog_row_metadata = FULL"
-    rig.sql("SET GLOBAL binlog_row_metadata = MINIMAL", "INSERT INTO a VALUES (1)", full)
+    capture.sql("SET GLOBAL binlog_row_metadata = MINIMAL", "INSERT INTO a VALUES (1)", full)
     with pytest.raises(ConfigError, match="without column names"):
-        rig.run()
-    rig.settings["event.processing.failure.handling.mode"] = "warn"
-    assert rig.run() == [("r", {"id": 1})]
+        capture.run()
+    capture.settings["event.processing.failure.handling.mode"] = "warn"
+    assert capture.run() == [("r", {"id": 1})]
 
 
 @pytest.mark.slow
-def test_required_tls_is_not_given_up(mariadb_rig: Rig, tmp_path: Path) -> None:
-    mariadb_rig.settings |= {"database.ssl.mode": "verify_ca", "database.ssl.truststore": str(tmp_path / "store.jks")}
+def test_required_tls_is_not_given_up(mariadb_capture: MySqlCapture, tmp_path: Path) -> None:
+    mariadb_capture.settings |= {
+        "database.ssl.mode": "verify_ca",
+        "database.ssl.truststore": str(tmp_path / "store.jks"),
+    }
     with pytest.raises(ConfigError, match="truststore cannot be read as a PEM file"):
-        mariadb_rig.run()
-    if mariadb_rig.sql("SELECT @@have_ssl") != [("YES",)]:
-        mariadb_rig.settings["database.ssl.mode"] = "required"
+        mariadb_capture.run()
+    if mariadb_capture.sql("SELECT @@have_ssl") != [("YES",)]:
+        mariadb_capture.settings["database.ssl.mode"] = "required"
         with pytest.raises(ConfigError, match="does not offer TLS"):
-            mariadb_rig.run()
+            mariadb_capture.run()
 
 
 @pytest.mark.external
-def test_the_servers_certificate_is_verified(mysql_rig: Rig) -> None:
-    rig = mysql_rig
-    rig.sql("CREATE TABLE a (id INT PRIMARY KEY)")
-    rig.settings |= {"database.ssl.mode": "verify_ca", "database.ssl.truststore": str(rig.server.data / "ca.pem")}
-    rig.run()
-    rig.sql("INSERT INTO a VALUES (1)")
-    assert rig.run() == [("c", {"id": 1})]
-    rig.settings["database.ssl.mode"] = "verify_identity"  # the generated certificate names no host
+def test_the_servers_certificate_is_verified(mysql_capture: MySqlCapture) -> None:
+    capture = mysql_capture
+    capture.sql("CREATE TABLE a (id INT PRIMARY KEY)")
+    capture.settings |= {
+        "database.ssl.mode": "verify_ca",
+        "database.ssl.truststore": str(capture.server.data / "ca.pem"),
+    }
+    capture.run()
+    capture.sql("INSERT INTO a VALUES (1)")
+    assert capture.run() == [("c", {"id": 1})]
+    capture.settings["database.ssl.mode"] = "verify_identity"  # the generated certificate names no host
     with pytest.raises(Exception, match="certificate verify failed"):
-        rig.run()
+        capture.run()

@@ -12,7 +12,7 @@ from moldau.connect.cdc.mysql.connection import Connection
 from moldau.connect.cdc.mysql.source import MySqlSource
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.drivers import connect
-from tests.connect.cdc.mysql.rig import settings_for
+from tests.connect.cdc.mysql.mysql_capture import settings_for
 from tests.support.apps.mariadb import MariaDB
 from tests.support.security import certificates
 

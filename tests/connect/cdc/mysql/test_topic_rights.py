@@ -14,10 +14,10 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.external
 
 
-def test_a_denied_schema_topic_fails_the_task_until_the_right_is_granted(mariadb_rig, tmp_path, caplog):
+def test_a_denied_schema_topic_fails_the_task_until_the_right_is_granted(mariadb_capture, tmp_path, caplog):
     caplog.set_level(logging.INFO, "moldau.connect")
-    mariadb_rig.sql("CREATE TABLE t (id int PRIMARY KEY) SELECT 1 AS id")
-    config = {**mariadb_rig.settings, "connector.class": "MariaDbConnector", "include.schema.changes": "true"}
+    mariadb_capture.sql("CREATE TABLE t (id int PRIMARY KEY) SELECT 1 AS id")
+    config = {**mariadb_capture.settings, "connector.class": "MariaDbConnector", "include.schema.changes": "true"}
     with team_in(tmp_path) as team:
         team.allow(*(f"all on topic prefixed {prefix}" for prefix in ("db.", "connect", "__moldau")))
         team.allow("all on transactional-id '*'")

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.connect.cdc.mysql import capture
+from moldau.connect.cdc.mysql import capture as capture_module
 from moldau.connect.cdc.mysql.setup import variable_steps
 from moldau.connect.connector import StoredStop
 from moldau.core.base.errors import ConfigError
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.support.apps.mariadb import MariaDB
 
 USER = "reader@localhost"
@@ -26,32 +26,34 @@ VARIABLES = {
 
 
 @pytest.fixture
-def limited(rig: Rig) -> Iterator[Rig]:
+def limited(capture: MySqlCapture) -> Iterator[MySqlCapture]:
     """Its user may read the table a, and not b."""
     for table in "ab":
-        rig.sql(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)", f"INSERT INTO {table} VALUES (1, 10)")
-    rig.sql(f"CREATE USER {USER}", f"GRANT RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {USER}")
-    rig.sql(f"GRANT SELECT ON a TO {USER}")
-    rig.settings["database.user"] = "reader"
-    yield rig
-    rig.sql(f"DROP USER {USER}")
+        capture.sql(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)", f"INSERT INTO {table} VALUES (1, 10)")
+    capture.sql(f"CREATE USER {USER}", f"GRANT RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {USER}")
+    capture.sql(f"GRANT SELECT ON a TO {USER}")
+    capture.settings["database.user"] = "reader"
+    yield capture
+    capture.sql(f"DROP USER {USER}")
 
 
-def follow_the_message(rig: Rig) -> None:
+def follow_the_message(capture: MySqlCapture) -> None:
     with pytest.raises(ConfigError, match=r"may not read all captured columns of shop\.b,") as raised:
-        rig.run()
-    rig.sql(re.findall(r"GRANT [^;]*", str(raised.value))[0])
-    rig.run()
+        capture.run()
+    capture.sql(re.findall(r"GRANT [^;]*", str(raised.value))[0])
+    capture.run()
 
 
-def rows_of_b(rig: Rig) -> list[tuple[int, ...]]:
-    latest = {record.key["id"]: record.value for record in rig.records if record.topic == "db.shop.b"}
+def rows_of_b(capture: MySqlCapture) -> list[tuple[int, ...]]:
+    latest = {record.key["id"]: record.value for record in capture.records if record.topic == "db.shop.b"}
     return [tuple(value["after"].values()) for _, value in sorted(latest.items())]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("columns", [None, "id"], ids=["no_right", "column_grant"])
-def test_a_listed_table_that_is_not_readable_stops_it_with_the_grant(limited: Rig, columns: str | None) -> None:
+def test_a_listed_table_that_is_not_readable_stops_it_with_the_grant(
+    limited: MySqlCapture, columns: str | None
+) -> None:
     limited.settings["table.include.list"] = r"shop.a, shop\.b"
     if columns:
         limited.sql(f"GRANT SELECT ({columns}) ON b TO {USER}")
@@ -62,7 +64,7 @@ def test_a_listed_table_that_is_not_readable_stops_it_with_the_grant(limited: Ri
 @pytest.mark.slow
 @pytest.mark.parametrize("columns", [None, "id"], ids=["no_right", "column_grant"])
 def test_what_a_pattern_hides_stops_it_at_its_first_change_and_is_read_after_the_grant(
-    limited: Rig, columns: str | None, caplog: pytest.LogCaptureFixture
+    limited: MySqlCapture, columns: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     limited.settings |= {"table.include.list": r"shop\..*", "column.exclude.list": ".*password"}
     if columns:
@@ -75,9 +77,11 @@ def test_what_a_pattern_hides_stops_it_at_its_first_change_and_is_read_after_the
 
 
 @pytest.mark.slow
-def test_a_table_that_is_granted_beside_the_stream_is_read(limited: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
-    monkeypatch.setattr(capture, "_TABLE_CHECK_S", 0.0)
+def test_a_table_that_is_granted_beside_the_stream_is_read(
+    limited: MySqlCapture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(capture_module, "_SERVER_CHECK_S", 0.0)
+    monkeypatch.setattr(capture_module, "_TABLE_CHECK_S", 0.0)
     limited.run()
     with limited.running():
         limited.sql(f"GRANT SELECT ON b TO {USER}")
@@ -87,7 +91,7 @@ def test_a_table_that_is_granted_beside_the_stream_is_read(limited: Rig, monkeyp
 
 @pytest.mark.slow
 @pytest.mark.parametrize("columns", [{"column.exclude.list": "shop.b.n"}, {"column.include.list": "shop.b.id"}])
-def test_columns_that_are_not_captured_need_no_right(limited: Rig, columns: dict[str, str]) -> None:
+def test_columns_that_are_not_captured_need_no_right(limited: MySqlCapture, columns: dict[str, str]) -> None:
     limited.settings |= {"table.include.list": "shop.b", **columns}
     limited.sql(f"GRANT SELECT (id) ON b TO {USER}")
     limited.run()
@@ -97,7 +101,7 @@ def test_columns_that_are_not_captured_need_no_right(limited: Rig, columns: dict
 
 
 @pytest.mark.slow
-def test_a_user_with_too_few_connections_is_told_how_many_it_needs(limited: Rig) -> None:
+def test_a_user_with_too_few_connections_is_told_how_many_it_needs(limited: MySqlCapture) -> None:
     limited.sql(f"ALTER USER {USER} WITH MAX_USER_CONNECTIONS 1")
     with pytest.raises(ConfigError, match="needs up to 8 connections"):
         limited.run()
@@ -105,21 +109,21 @@ def test_a_user_with_too_few_connections_is_told_how_many_it_needs(limited: Rig)
 
 @pytest.mark.external
 def test_a_database_that_the_binlog_leaves_out_stops_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
-    monkeypatch.setattr(capture, "_TABLE_CHECK_S", 0.0)
-    rig = Rig(MariaDB(settings="binlog_do_db = shop"))
+    monkeypatch.setattr(capture_module, "_SERVER_CHECK_S", 0.0)
+    monkeypatch.setattr(capture_module, "_TABLE_CHECK_S", 0.0)
+    capture = MySqlCapture(MariaDB(settings="binlog_do_db = shop"))
     try:
-        with rig.running():
-            rig.poll()
-            rig.sql("CREATE DATABASE later", "USE later", "CREATE TABLE a (id INT PRIMARY KEY)")
+        with capture.running():
+            capture.poll()
+            capture.sql("CREATE DATABASE later", "USE later", "CREATE TABLE a (id INT PRIMARY KEY)")
             with pytest.raises(StoredStop, match=r"add the lines binlog_do_db=later .*moldau connector repair"):
-                rig.poll_until(lambda: False)
-        rig.position = None
+                capture.poll_until(lambda: False)
+        capture.position = None
         with pytest.raises(ConfigError, match="binlog_do_db=later") as raised:
-            rig.run()
+            capture.run()
         assert not isinstance(raised.value, StoredStop)
     finally:
-        rig.server.stop()
+        capture.server.stop()
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 
 from tests.connect.cdc.mysql.conftest import binlog_mariadb, binlog_mysql  # noqa: F401 - fixtures
 from tests.connect.cdc.postgresql.conftest import logical_server  # noqa: F401
-from tests.connect.cdc.verify.rig import Pair, Side, mysql_side, postgresql_side, sqlite_side
+from tests.connect.cdc.verify.database_pair import Pair, Side, mysql_side, postgresql_side, sqlite_side
 
 
 @pytest.fixture

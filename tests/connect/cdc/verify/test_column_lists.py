@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from tests.connect.cdc.mysql.copies import assert_equal
-from tests.connect.cdc.mysql.rig import Rig
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
@@ -21,14 +21,14 @@ TABLES = (
 
 def test_mysql_reads_only_the_table_with_an_added_column_again(binlog_mariadb: MariaDB) -> None:
     binlog_mariadb.emptied()
-    rig = Rig(binlog_mariadb)
-    rig.sql(*TABLES)
-    rig.settings["column.exclude.list"] = "shop.t.b"
-    rig.run()
-    rig.settings["column.exclude.list"] = "shop.u.a"
-    assert rig.run() == [("r", {"id": 1, "a": 2, "b": 3})]
-    assert_equal(rig, "t")
-    assert rig.run() == []
+    connector = MySqlCapture(binlog_mariadb)
+    connector.sql(*TABLES)
+    connector.settings["column.exclude.list"] = "shop.t.b"
+    connector.run()
+    connector.settings["column.exclude.list"] = "shop.u.a"
+    assert connector.run() == [("r", {"id": 1, "a": 2, "b": 3})]
+    assert_equal(connector, "t")
+    assert connector.run() == []
 
 
 def test_postgresql_reads_only_the_table_with_an_added_column_again(logical_server: PostgreSQL) -> None:
@@ -78,8 +78,8 @@ def capture(request):
     server = request.getfixturevalue(request.param)
     if isinstance(server, MariaDB):
         server.emptied()
-        rig = Rig(server)
-        yield rig, rig.run, rig.sql
+        connector = MySqlCapture(server)
+        yield connector, connector.run, connector.sql
     else:
         run = Run(database := Database(server))
         with database.connection:
@@ -209,7 +209,7 @@ def test_a_hidden_column_that_becomes_the_key_stops_capture(capture, change):
     sql(*TABLES)
     connector.settings["column.exclude.list"] = ".*[.]t.b,.*[.]u.id"
     catch_up()
-    old_key = "PRIMARY KEY" if isinstance(connector, Rig) else "CONSTRAINT t_pkey"
+    old_key = "PRIMARY KEY" if isinstance(connector, MySqlCapture) else "CONSTRAINT t_pkey"
     sql("ALTER TABLE u ADD c int DEFAULT 7", f"ALTER TABLE t DROP {old_key}, ADD PRIMARY KEY (b)", change)
     for _ in range(2):
         with pytest.raises(ConfigError, match=r"t\.b has become a part of the key"):

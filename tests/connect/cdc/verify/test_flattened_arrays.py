@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 
 pytestmark = pytest.mark.external
 

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 import pytest
 
 from moldau.connect.connector import BadRecords
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 
 pytestmark = pytest.mark.external
 

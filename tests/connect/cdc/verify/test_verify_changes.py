@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 
 pytestmark = pytest.mark.external
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from moldau.cli.main import run
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 from tests.support.brokers.ports import free_port
 
 pytestmark = pytest.mark.external

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.cli.main import run
 from moldau.client.config import Connection
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.postgres_capture import CONNECTOR_CLASS, Database
 from tests.support.waiting import wait_until

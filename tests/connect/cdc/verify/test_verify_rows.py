@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from moldau.connect.verify.reader import TableReader
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 from tests.support.apps.postgres_capture import TYPES, TYPES_SETUP, column_name, create_types_table, insert_all_types
 from tests.support.scale import only_in_prove
 

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.cli.main import run
 from moldau.connect.transforms.base import Record
-from tests.connect.cdc.verify.rig import Pair
+from tests.connect.cdc.verify.database_pair import Pair
 
 pytestmark = pytest.mark.external
 

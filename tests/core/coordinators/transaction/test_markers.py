@@ -12,7 +12,9 @@ A, B = ("t", 0), ("t", 1)
 END = PreparedTransaction("pay", producer_id=7, epoch=1, commit=True, partitions=frozenset({A, B}))
 
 
-class Rig:
+class MarkerDelivery:
+    """A marker sender whose writes wait until the test completes them."""
+
     def __init__(self, order: MarkerOrder | None = None) -> None:
         self.asked: list[tuple[TopicPartition, TxnMarker, Pending[ErrorCode]]] = []
         self.done: list[PreparedTransaction] = []
@@ -40,137 +42,137 @@ class Rig:
 
 
 def test_every_partition_gets_its_marker() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    assert [marker for _, marker, _ in rig.asked] == [
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    assert [marker for _, marker, _ in delivery.asked] == [
         TxnMarker(producer_id=7, epoch=1, commit=True, coordinator_epoch=3)
     ] * 2
-    assert rig.done == []
-    assert rig.answer(ErrorCode.NONE, ErrorCode.NONE) == [A, B]
-    assert rig.done == [END]
-    assert len(rig.markers) == 0
+    assert delivery.done == []
+    assert delivery.answer(ErrorCode.NONE, ErrorCode.NONE) == [A, B]
+    assert delivery.done == [END]
+    assert len(delivery.markers) == 0
 
 
 def test_a_failed_marker_is_retried_unless_its_partition_is_gone() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    rig.answer(ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    assert rig.done == []
-    rig.markers.tick(0)
-    assert rig.answer(ErrorCode.NOT_COORDINATOR) == [A]
-    rig.markers.tick(0)
-    assert rig.answer(ErrorCode.NONE) == [A]
-    assert rig.done == [END]
-    rig.markers.tick(0)
-    assert rig.asked == []
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    delivery.answer(ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    assert delivery.done == []
+    delivery.markers.tick(0)
+    assert delivery.answer(ErrorCode.NOT_COORDINATOR) == [A]
+    delivery.markers.tick(0)
+    assert delivery.answer(ErrorCode.NONE) == [A]
+    assert delivery.done == [END]
+    delivery.markers.tick(0)
+    assert delivery.asked == []
 
 
 def test_a_partition_that_knows_a_newer_epoch_needs_none() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    rig.answer(ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.NONE)
-    assert rig.done == [END]
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    delivery.answer(ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.NONE)
+    assert delivery.done == [END]
 
 
 def test_a_coordinator_that_was_replaced_for_a_moment_ends_its_transactions() -> None:
     """The other one wrote a marker, and nothing that was committed: this one never heard of it."""
-    rig = Rig()
-    rig.markers.send(END)
-    rig.answer(ErrorCode.TRANSACTION_COORDINATOR_FENCED, ErrorCode.NONE)
-    rig.epoch = 5
-    rig.markers.tick(0)
-    assert [marker.coordinator_epoch for _, marker, _ in rig.asked] == [5]
-    rig.answer(ErrorCode.NONE)
-    assert rig.done == [END]
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    delivery.answer(ErrorCode.TRANSACTION_COORDINATOR_FENCED, ErrorCode.NONE)
+    delivery.epoch = 5
+    delivery.markers.tick(0)
+    assert [marker.coordinator_epoch for _, marker, _ in delivery.asked] == [5]
+    delivery.answer(ErrorCode.NONE)
+    assert delivery.done == [END]
 
 
 def test_a_repeated_end_sends_no_second_marker() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    rig.markers.send(END)
-    assert rig.answer(ErrorCode.NONE, ErrorCode.KAFKA_STORAGE_ERROR) == [A, B]
-    rig.markers.tick(0)
-    assert rig.answer(ErrorCode.NONE) == [B]
-    assert rig.done == [END]
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    delivery.markers.send(END)
+    assert delivery.answer(ErrorCode.NONE, ErrorCode.KAFKA_STORAGE_ERROR) == [A, B]
+    delivery.markers.tick(0)
+    assert delivery.answer(ErrorCode.NONE) == [B]
+    assert delivery.done == [END]
 
 
 def test_a_newer_end_replaces_the_pending_one() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    last = rig.asked
-    rig.asked = []
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    last = delivery.asked
+    delivery.asked = []
     following = END._replace(epoch=2)
-    rig.markers.send(following)
+    delivery.markers.send(following)
     for _, _, pending in last:
         pending.complete(ErrorCode.KAFKA_STORAGE_ERROR)
-    rig.markers.tick(0)
-    assert [marker.epoch for _, marker, _ in rig.asked] == [2, 2]
-    rig.answer(ErrorCode.NONE, ErrorCode.NONE)
-    assert rig.done == [following]
+    delivery.markers.tick(0)
+    assert [marker.epoch for _, marker, _ in delivery.asked] == [2, 2]
+    delivery.answer(ErrorCode.NONE, ErrorCode.NONE)
+    assert delivery.done == [following]
 
 
 def test_a_completion_that_cannot_be_stored_is_retried() -> None:
-    rig = Rig()
+    delivery = MarkerDelivery()
     heard: list[bool] = []
-    rig.markers.send(END)
-    rig.markers.wait("pay", MarkerWaiter(100, heard.append))
-    rig.takes_notes = False
-    rig.answer(ErrorCode.NONE, ErrorCode.NONE)
-    rig.markers.tick(0)
-    assert (rig.asked, rig.done, heard) == ([], [], [])
-    rig.takes_notes = True
-    rig.markers.tick(0)
-    assert (rig.done, heard, len(rig.markers)) == ([END], [True], 0)
+    delivery.markers.send(END)
+    delivery.markers.wait("pay", MarkerWaiter(100, heard.append))
+    delivery.takes_notes = False
+    delivery.answer(ErrorCode.NONE, ErrorCode.NONE)
+    delivery.markers.tick(0)
+    assert (delivery.asked, delivery.done, heard) == ([], [], [])
+    delivery.takes_notes = True
+    delivery.markers.tick(0)
+    assert (delivery.done, heard, len(delivery.markers)) == ([END], [True], 0)
 
 
 def test_a_transaction_without_partitions_completes_at_once() -> None:
-    rig = Rig()
+    delivery = MarkerDelivery()
     empty = END._replace(partitions=frozenset())
-    rig.markers.send(empty)
-    assert rig.done == [empty]
+    delivery.markers.send(empty)
+    assert delivery.done == [empty]
 
 
 def test_a_forgotten_transaction_is_not_completed() -> None:
-    rig = Rig()
-    rig.markers.send(END)
-    rig.markers.forget(lambda name: name == "pay")
-    rig.answer(ErrorCode.NONE, ErrorCode.NONE)
-    assert rig.done == []
+    delivery = MarkerDelivery()
+    delivery.markers.send(END)
+    delivery.markers.forget(lambda name: name == "pay")
+    delivery.answer(ErrorCode.NONE, ErrorCode.NONE)
+    assert delivery.done == []
 
 
 def test_a_waiter_hears_of_completion_timeout_or_loss() -> None:
-    rig = Rig()
+    delivery = MarkerDelivery()
     heard: list[bool] = []
-    assert not rig.markers.wait("pay", MarkerWaiter(100, heard.append))
-    rig.markers.send(END)
-    assert rig.markers.wait("pay", MarkerWaiter(100, heard.append))
-    assert rig.markers.wait("pay", MarkerWaiter(200, heard.append))
-    rig.markers.tick(100)
+    assert not delivery.markers.wait("pay", MarkerWaiter(100, heard.append))
+    delivery.markers.send(END)
+    assert delivery.markers.wait("pay", MarkerWaiter(100, heard.append))
+    assert delivery.markers.wait("pay", MarkerWaiter(200, heard.append))
+    delivery.markers.tick(100)
     assert heard == [False]
-    rig.answer(ErrorCode.NONE, ErrorCode.NONE)
+    delivery.answer(ErrorCode.NONE, ErrorCode.NONE)
     assert heard == [False, True]
-    rig.markers.send(END)
-    assert rig.markers.wait("pay", MarkerWaiter(100, heard.append))
-    rig.markers.forget(lambda _name: True)
+    delivery.markers.send(END)
+    assert delivery.markers.wait("pay", MarkerWaiter(100, heard.append))
+    delivery.markers.forget(lambda _name: True)
     assert heard == [False, True, False]
 
 
 def test_a_stalled_partition_holds_back_postponed_markers_only_until_the_next_tick() -> None:
-    rig = Rig(MarkerOrder(lambda _partitions: [A], lambda call: call()))
-    rig.markers.send(END)
-    assert len(rig.asked) == 1
-    rig.markers.tick(0)
-    assert rig.answer(ErrorCode.NONE, ErrorCode.NONE) == [B, A]
-    assert rig.done == [END]
-    assert not rig.asked
+    delivery = MarkerDelivery(MarkerOrder(lambda _partitions: [A], lambda call: call()))
+    delivery.markers.send(END)
+    assert len(delivery.asked) == 1
+    delivery.markers.tick(0)
+    assert delivery.answer(ErrorCode.NONE, ErrorCode.NONE) == [B, A]
+    assert delivery.done == [END]
+    assert not delivery.asked
 
 
 def test_postponed_markers_are_not_written_after_the_coordinator_has_moved() -> None:
     scheduled = []
-    rig = Rig(MarkerOrder(lambda _partitions: [A], scheduled.append))
-    rig.markers.send(END)
-    assert rig.answer(ErrorCode.NONE) == [B]
-    rig.markers.forget(lambda _name: True)
+    delivery = MarkerDelivery(MarkerOrder(lambda _partitions: [A], scheduled.append))
+    delivery.markers.send(END)
+    assert delivery.answer(ErrorCode.NONE) == [B]
+    delivery.markers.forget(lambda _name: True)
     scheduled.pop()()
-    assert not rig.asked
-    assert not rig.done
+    assert not delivery.asked
+    assert not delivery.done

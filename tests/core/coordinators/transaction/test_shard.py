@@ -43,7 +43,7 @@ def _completed(prepared: PreparedTransaction, shard: TransactionShard, now: Cloc
     return shard.completed(prepared, now)
 
 
-class Rig:
+class OneShardCoordinator:
     """A coordinator of one shard; markers wait in `due` until somebody writes them."""
 
     def __init__(self, *, commits_by_itself: bool = True) -> None:
@@ -117,15 +117,15 @@ class Rig:
 @pytest.mark.parametrize("version", [1, TV2])
 @pytest.mark.parametrize("commit", [True, False])
 def test_a_transaction_is_prepared_and_completes_after_its_markers(*, version: int, commit: bool) -> None:
-    rig = Rig()
-    me = rig.init()
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
     assert me == ProducerIdAndEpoch(1001, 0)
-    assert rig.add(me, version=version) is ErrorCode.NONE
-    following = rig.end(me, commit=commit, version=version)
+    assert coordinator.add(me, version=version) is ErrorCode.NONE
+    following = coordinator.end(me, commit=commit, version=version)
     assert following == ProducerIdAndEpoch(1001, 1 if version == TV2 else 0)
-    assert rig.known().state is (TransactionState.PREPARE_COMMIT if commit else TransactionState.PREPARE_ABORT)
-    assert rig.add(following) is ErrorCode.CONCURRENT_TRANSACTIONS
-    assert rig.write_markers() == [
+    assert coordinator.known().state is (TransactionState.PREPARE_COMMIT if commit else TransactionState.PREPARE_ABORT)
+    assert coordinator.add(following) is ErrorCode.CONCURRENT_TRANSACTIONS
+    assert coordinator.write_markers() == [
         PreparedTransaction(
             transactional_id="pay",
             producer_id=1001,
@@ -135,156 +135,158 @@ def test_a_transaction_is_prepared_and_completes_after_its_markers(*, version: i
             version=version,
         )
     ]
-    assert rig.known().state is (TransactionState.COMPLETE_COMMIT if commit else TransactionState.COMPLETE_ABORT)
-    assert rig.add(following, P1) is ErrorCode.NONE
-    assert rig.write_markers() == []
+    assert coordinator.known().state is (
+        TransactionState.COMPLETE_COMMIT if commit else TransactionState.COMPLETE_ABORT
+    )
+    assert coordinator.add(following, P1) is ErrorCode.NONE
+    assert coordinator.write_markers() == []
 
 
 def test_only_the_first_init_needs_a_fresh_producer_id() -> None:
-    rig = Rig()
-    assert rig.init(fresh=NO_ID) is RetryWith.FRESH_ID
-    assert rig.init() == ProducerIdAndEpoch(1002, 0)
-    assert rig.init(fresh=NO_ID) == ProducerIdAndEpoch(1002, 1)
+    coordinator = OneShardCoordinator()
+    assert coordinator.init(fresh=NO_ID) is RetryWith.FRESH_ID
+    assert coordinator.init() == ProducerIdAndEpoch(1002, 0)
+    assert coordinator.init(fresh=NO_ID) == ProducerIdAndEpoch(1002, 1)
 
 
 def test_an_abort_in_the_last_epoch_takes_a_fresh_id() -> None:
-    rig = Rig()
-    rig.init()
-    (shard,) = rig.runtime.loaded()
+    coordinator = OneShardCoordinator()
+    coordinator.init()
+    (shard,) = coordinator.runtime.loaded()
     shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    rig.add(ProducerIdAndEpoch(7, LAST_EPOCH))
-    rig.wait(1000)
-    assert rig.known().state is TransactionState.ONGOING, "nothing can be decided without the id"
-    rig.late()
-    assert rig.write_markers() == [
+    coordinator.add(ProducerIdAndEpoch(7, LAST_EPOCH))
+    coordinator.wait(1000)
+    assert coordinator.known().state is TransactionState.ONGOING, "nothing can be decided without the id"
+    coordinator.late()
+    assert coordinator.write_markers() == [
         PreparedTransaction(
             transactional_id="pay", producer_id=7, epoch=LAST_EPOCH + 1, commit=False, partitions=P0, version=TV2
         )
     ]
-    assert (rig.known().producer_id, rig.known().epoch) == (77, 0)
-    rig.add(ProducerIdAndEpoch(77, 0))
-    rig.late()
-    assert rig.known().state is TransactionState.ONGOING, "the one that took too long is over"
+    assert (coordinator.known().producer_id, coordinator.known().epoch) == (77, 0)
+    coordinator.add(ProducerIdAndEpoch(77, 0))
+    coordinator.late()
+    assert coordinator.known().state is TransactionState.ONGOING, "the one that took too long is over"
 
 
 def test_an_abort_in_the_last_epoch_is_tried_again() -> None:
-    rig = Rig()
-    rig.init()
-    (shard,) = rig.runtime.loaded()
+    coordinator = OneShardCoordinator()
+    coordinator.init()
+    (shard,) = coordinator.runtime.loaded()
     shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    rig.add(ProducerIdAndEpoch(7, LAST_EPOCH))
+    coordinator.add(ProducerIdAndEpoch(7, LAST_EPOCH))
     for _ in range(2):  # no id was to be had for the first
-        rig.wait(1000)
-        late = rig.late
-        del rig.late
+        coordinator.wait(1000)
+        late = coordinator.late
+        del coordinator.late
     late()
-    assert rig.known().state is TransactionState.PREPARE_ABORT
+    assert coordinator.known().state is TransactionState.PREPARE_ABORT
 
 
 def test_epochs_are_used_up_by_ends() -> None:
-    rig = Rig()
-    rig.init()
-    shard = rig.runtime.loaded()[0]
+    coordinator = OneShardCoordinator()
+    coordinator.init()
+    shard = coordinator.runtime.loaded()[0]
     shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
     me = ProducerIdAndEpoch(7, LAST_EPOCH)
-    assert rig.add(me, version=TV2) is ErrorCode.NONE
-    assert rig.end(me, version=TV2, fresh=NO_ID) is RetryWith.FRESH_ID
-    following = rig.end(me, version=TV2, fresh=99)
+    assert coordinator.add(me, version=TV2) is ErrorCode.NONE
+    assert coordinator.end(me, version=TV2, fresh=NO_ID) is RetryWith.FRESH_ID
+    following = coordinator.end(me, version=TV2, fresh=99)
     assert following == ProducerIdAndEpoch(99, 0)
-    rig.write_markers()
-    assert rig.end(me, version=TV2, fresh=NO_ID) == following
-    assert rig.add(following) is ErrorCode.NONE
+    coordinator.write_markers()
+    assert coordinator.end(me, version=TV2, fresh=NO_ID) == following
+    assert coordinator.add(following) is ErrorCode.NONE
 
 
 def test_a_repeated_init_returns_the_same_epoch() -> None:
-    rig = Rig()
-    me = rig.init()
-    following = rig.init(me)
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
+    following = coordinator.init(me)
     assert following == ProducerIdAndEpoch(1001, 1)
-    assert rig.init(me) == following
+    assert coordinator.init(me) == following
 
 
 def test_a_second_producer_fences_the_first() -> None:
-    rig = Rig()
-    first = rig.init()
-    rig.add(first)
-    assert rig.init() is ErrorCode.CONCURRENT_TRANSACTIONS
-    assert [each.commit for each in rig.write_markers()] == [False]
-    second = rig.init()
+    coordinator = OneShardCoordinator()
+    first = coordinator.init()
+    coordinator.add(first)
+    assert coordinator.init() is ErrorCode.CONCURRENT_TRANSACTIONS
+    assert [each.commit for each in coordinator.write_markers()] == [False]
+    second = coordinator.init()
     assert second.epoch == 2
-    assert rig.add(first) is ErrorCode.PRODUCER_FENCED
-    assert rig.end(first) is ErrorCode.PRODUCER_FENCED
+    assert coordinator.add(first) is ErrorCode.PRODUCER_FENCED
+    assert coordinator.end(first) is ErrorCode.PRODUCER_FENCED
 
 
 def test_a_timed_out_transaction_is_aborted_and_its_producer_fenced() -> None:
-    rig = Rig()
-    me = rig.init()
-    rig.add(me)
-    rig.wait(999)
-    assert rig.due == []
-    rig.wait(1)
-    assert rig.write_markers() == [
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
+    coordinator.add(me)
+    coordinator.wait(999)
+    assert coordinator.due == []
+    coordinator.wait(1)
+    assert coordinator.write_markers() == [
         PreparedTransaction(transactional_id="pay", producer_id=1001, epoch=1, commit=False, partitions=P0, version=TV2)
     ]
-    assert rig.end(me) is ErrorCode.PRODUCER_FENCED
+    assert coordinator.end(me) is ErrorCode.PRODUCER_FENCED
 
 
 def test_time_runs_out_across_a_restart() -> None:
-    rig = Rig()
-    rig.add(rig.init())
-    rig.wait(600)
-    rig.crash()
-    rig.wait(399)
-    assert rig.due == []
-    rig.wait(1)
-    assert len(rig.write_markers()) == 1
+    coordinator = OneShardCoordinator()
+    coordinator.add(coordinator.init())
+    coordinator.wait(600)
+    coordinator.crash()
+    coordinator.wait(399)
+    assert coordinator.due == []
+    coordinator.wait(1)
+    assert len(coordinator.write_markers()) == 1
 
 
 def test_time_runs_out_on_a_broker_whose_clock_is_behind() -> None:
-    rig = Rig()
-    rig.clock._wall_ms += 3_600_000
-    rig.add(rig.init())
-    rig.clock._wall_ms -= 3_600_000
-    rig.crash()
-    rig.wait(1000)
-    assert len(rig.write_markers()) == 1
+    coordinator = OneShardCoordinator()
+    coordinator.clock._wall_ms += 3_600_000
+    coordinator.add(coordinator.init())
+    coordinator.clock._wall_ms -= 3_600_000
+    coordinator.crash()
+    coordinator.wait(1000)
+    assert len(coordinator.write_markers()) == 1
 
 
 def test_an_id_that_nobody_uses_is_forgotten() -> None:
-    rig = Rig()
-    rig.init()
-    rig.wait(WEEK - 1)
-    assert rig.known().epoch == 0
-    rig.wait(3_600_001)
-    found = rig.ask(lambda shard, waiter, _now: shard.describe("pay", waiter)).value
+    coordinator = OneShardCoordinator()
+    coordinator.init()
+    coordinator.wait(WEEK - 1)
+    assert coordinator.known().epoch == 0
+    coordinator.wait(3_600_001)
+    found = coordinator.ask(lambda shard, waiter, _now: shard.describe("pay", waiter)).value
     assert found is ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
 
 
 def test_markers_wait_for_the_commit_of_the_decision() -> None:
-    rig = Rig(commits_by_itself=False)
-    rig.init()
-    rig.log.commit()
+    coordinator = OneShardCoordinator(commits_by_itself=False)
+    coordinator.init()
+    coordinator.log.commit()
     me = ProducerIdAndEpoch(1001, 0)
-    rig.add(me)
-    rig.log.commit()
-    rig.end(me)
-    assert rig.due == []
-    rig.log.lose()
-    rig.wait(1)
-    assert rig.due == []
-    assert rig.known().state is TransactionState.ONGOING
-    rig.end(me)
-    rig.log.commit()
-    assert len(rig.due) == 1
+    coordinator.add(me)
+    coordinator.log.commit()
+    coordinator.end(me)
+    assert coordinator.due == []
+    coordinator.log.lose()
+    coordinator.wait(1)
+    assert coordinator.due == []
+    assert coordinator.known().state is TransactionState.ONGOING
+    coordinator.end(me)
+    coordinator.log.commit()
+    assert len(coordinator.due) == 1
 
 
 def test_verify_accepts_only_the_partitions_of_the_listed_transaction() -> None:
-    rig = Rig()
-    me = rig.init()
-    rig.add(me)
-    verdict = rig.ask(lambda shard, waiter, _now: shard.verify("pay", me, P0 | P1, waiter)).value
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
+    coordinator.add(me)
+    verdict = coordinator.ask(lambda shard, waiter, _now: shard.verify("pay", me, P0 | P1, waiter)).value
     assert verdict == {("orders", 0): ErrorCode.NONE, ("orders", 1): ErrorCode.TRANSACTION_ABORTABLE}
-    listed = rig.ask(lambda shard, waiter, _now: shard.list_all(waiter)).value
+    listed = coordinator.ask(lambda shard, waiter, _now: shard.list_all(waiter)).value
     assert listed is not None
     assert list(listed) == ["pay"]
 
@@ -293,7 +295,7 @@ def test_verify_accepts_only_the_partitions_of_the_listed_transaction() -> None:
 def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
     """Requests doubled and late, crashes, lost appends, markers twice: what was decided is what is written."""
     dice = Random(seed)
-    rig = Rig(commits_by_itself=False)
+    coordinator = OneShardCoordinator(commits_by_itself=False)
     callers = [NOBODY]
     told: dict[tuple[int, int], bool] = {}  # producer and epoch of markers of TV2, which are unique, to their outcome
     for _ in range(60):
@@ -301,87 +303,87 @@ def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
         caller = dice.choice(callers[-3:])
         version = TV2
         if action <= 1:
-            answer = rig.init(caller)
+            answer = coordinator.init(caller)
         elif action <= 3:
-            answer = rig.add(caller, dice.choice((P0, P1)), version)
+            answer = coordinator.add(caller, dice.choice((P0, P1)), version)
         elif action <= 5:
-            answer = rig.end(caller, commit=dice.random() < 0.6, version=version)
+            answer = coordinator.end(caller, commit=dice.random() < 0.6, version=version)
         else:
             answer = None
         if action == 6:
-            rig.crash()
+            coordinator.crash()
         elif action == 7:
-            rig.log.lose()
-            rig.wait(1)
+            coordinator.log.lose()
+            coordinator.wait(1)
         elif action == 8:
-            rig.wait(dice.choice((10, 1100)))
+            coordinator.wait(dice.choice((10, 1100)))
         if dice.random() < 0.7:
-            rig.log.commit()
+            coordinator.log.commit()
         if isinstance(answer, ProducerIdAndEpoch):
             callers.append(answer)
-        for each in rig.due:
+        for each in coordinator.due:
             assert told.setdefault((each.producer_id, each.epoch), each.commit) == each.commit
             assert each.partitions or not each.commit
-        if dice.random() < 0.5 and rig.runtime.state(0) is ErrorCode.NONE:
-            rig.write_markers()
-        for known in rig.runtime.loaded():
+        if dice.random() < 0.5 and coordinator.runtime.state(0) is ErrorCode.NONE:
+            coordinator.write_markers()
+        for known in coordinator.runtime.loaded():
             callers += [ProducerIdAndEpoch(each.producer_id, each.epoch) for each in known.transactions.values()]
-    rig.log.commit()
-    rig.crash()
-    rig.write_markers()
-    rig.log.commit()
+    coordinator.log.commit()
+    coordinator.crash()
+    coordinator.write_markers()
+    coordinator.log.commit()
     assert all(
         each.state not in (TransactionState.PREPARE_COMMIT, TransactionState.PREPARE_ABORT)
-        for shard in rig.runtime.loaded()
+        for shard in coordinator.runtime.loaded()
         for each in shard.transactions.values()
     )
 
 
 def test_markers_of_an_earlier_end_do_not_complete_the_next() -> None:
-    rig = Rig()
-    me = rig.init()
-    rig.add(me, version=TV2)
-    following = rig.end(me, version=TV2)
-    (earlier,) = rig.write_markers()
-    rig.add(following, version=TV2)
-    rig.end(following, version=TV2)
-    assert rig.runtime.run(0, partial(_completed, earlier)) is ErrorCode.NONE
-    assert rig.known().state is TransactionState.PREPARE_COMMIT
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
+    coordinator.add(me, version=TV2)
+    following = coordinator.end(me, version=TV2)
+    (earlier,) = coordinator.write_markers()
+    coordinator.add(following, version=TV2)
+    coordinator.end(following, version=TV2)
+    assert coordinator.runtime.run(0, partial(_completed, earlier)) is ErrorCode.NONE
+    assert coordinator.known().state is TransactionState.PREPARE_COMMIT
 
 
 def test_partitions_have_a_limit() -> None:
-    rig = Rig()
-    me = rig.init()
-    assert rig.add(me) is ErrorCode.NONE
+    coordinator = OneShardCoordinator()
+    me = coordinator.init()
+    assert coordinator.add(me) is ErrorCode.NONE
     many = frozenset((f"{index:0240}", 0) for index in range(4500))  # a record of 1.1 MB
-    assert rig.add(me, many) is ErrorCode.UNKNOWN_SERVER_ERROR
-    assert rig.known().partitions == P0
-    assert rig.end(me) == me
+    assert coordinator.add(me, many) is ErrorCode.UNKNOWN_SERVER_ERROR
+    assert coordinator.known().partitions == P0
+    assert coordinator.end(me) == me
 
 
 def test_many_ids_expire_a_few_at_a_time() -> None:
-    rig = Rig()
-    shard = rig.runtime.loaded()[0]
+    coordinator = OneShardCoordinator()
+    shard = coordinator.runtime.loaded()[0]
     idle = TransactionMetadata(producer_id=1, epoch=0, update_ms=0)
     shard.transactions.update((str(number), idle) for number in range(IDS_CHECKED_AT_ONCE * 2 + 1))
-    before = len(rig.log.stored)
-    rig.wait(WEEK + 3_600_000)
+    before = len(coordinator.log.stored)
+    coordinator.wait(WEEK + 3_600_000)
     assert len(shard.transactions) == IDS_CHECKED_AT_ONCE + 1, "others have their turn between two steps"
-    rig.wait(CHECK_PAUSE_MS)
-    rig.wait(CHECK_PAUSE_MS)
+    coordinator.wait(CHECK_PAUSE_MS)
+    coordinator.wait(CHECK_PAUSE_MS)
     assert shard.transactions == {}
-    assert len(rig.log.stored) - before == 3
+    assert len(coordinator.log.stored) - before == 3
 
 
 def test_the_end_of_a_transaction_that_fills_its_record_is_stored(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its record also has the next producer id."""
-    rig = Rig()
-    rig.init()
-    (shard,) = rig.runtime.loaded()
+    coordinator = OneShardCoordinator()
+    coordinator.init()
+    (shard,) = coordinator.runtime.loaded()
     shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
     me = ProducerIdAndEpoch(7, LAST_EPOCH)
-    assert rig.add(me, version=TV2) is ErrorCode.NONE
+    assert coordinator.add(me, version=TV2) is ErrorCode.NONE
     longest = len(record("pay", shard.transactions["pay"]).value or b"")
     monkeypatch.setattr("moldau.core.coordinators.transaction.shard.RECORD_BYTES_MAX", longest)
-    assert rig.end(me, version=TV2, fresh=8) == ProducerIdAndEpoch(8, 0)
-    assert len(rig.write_markers()) == 1
+    assert coordinator.end(me, version=TV2, fresh=8) == ProducerIdAndEpoch(8, 0)
+    assert len(coordinator.write_markers()) == 1

@@ -20,7 +20,7 @@ from moldau.core.log.remote.object_store import DamagedObject, RemoteError
 from tests.support.manual_clock import ManualClock
 
 
-class Rig:
+class CachedDownloads:
     """A cache of 10 bytes. A key is also its value, and its length is its size."""
 
     def __init__(self) -> None:
@@ -49,81 +49,81 @@ class Rig:
 
 
 @pytest.fixture
-def rig() -> Rig:
-    return Rig()
+def downloads() -> CachedDownloads:
+    return CachedDownloads()
 
 
-def test_readers_of_one_key_share_one_download(rig: Rig) -> None:
-    rig.get("aaaa")
-    done = rig.running.pop("aaaa")
-    assert (rig.get("aaaa"), rig.running) == (None, {})
+def test_readers_of_one_key_share_one_download(downloads: CachedDownloads) -> None:
+    downloads.get("aaaa")
+    done = downloads.running.pop("aaaa")
+    assert (downloads.get("aaaa"), downloads.running) == (None, {})
     done("aaaa", None)
-    assert rig.get("aaaa") == "aaaa"
+    assert downloads.get("aaaa") == "aaaa"
 
 
-def test_running_downloads_count_for_the_bound_and_are_never_evicted(rig: Rig) -> None:
+def test_running_downloads_count_for_the_bound_and_are_never_evicted(downloads: CachedDownloads) -> None:
     for key in ("aaaa", "bbbb", "cccc"):
-        rig.get(key)
-        rig.clock.advance(10 * PROTECTED_MS)
-    assert (list(rig.running), rig.cache.bytes_used) == (["aaaa", "bbbb"], 8)
+        downloads.get(key)
+        downloads.clock.advance(10 * PROTECTED_MS)
+    assert (list(downloads.running), downloads.cache.bytes_used) == (["aaaa", "bbbb"], 8)
 
 
-def test_the_least_recently_used_value_is_evicted_once_it_is_unprotected(rig: Rig) -> None:
-    rig.load("aaaa", "bbbb")
-    rig.get("aaaa")
-    rig.clock.advance(PROTECTED_MS - 1)
-    assert (rig.get("cccc"), rig.running) == (None, {})
-    rig.clock.advance(1)
-    rig.load("cccc")
-    assert (rig.evicted, rig.cache.bytes_used) == (["bbbb"], 8)
+def test_the_least_recently_used_value_is_evicted_once_it_is_unprotected(downloads: CachedDownloads) -> None:
+    downloads.load("aaaa", "bbbb")
+    downloads.get("aaaa")
+    downloads.clock.advance(PROTECTED_MS - 1)
+    assert (downloads.get("cccc"), downloads.running) == (None, {})
+    downloads.clock.advance(1)
+    downloads.load("cccc")
+    assert (downloads.evicted, downloads.cache.bytes_used) == (["bbbb"], 8)
 
 
-def test_a_finished_value_makes_room_at_once(rig: Rig) -> None:
-    rig.load("aaaa", "bbbb")
-    rig.cache.unprotect("bbbb")
-    rig.load("cccc")
-    assert rig.evicted == ["bbbb"]
+def test_a_finished_value_makes_room_at_once(downloads: CachedDownloads) -> None:
+    downloads.load("aaaa", "bbbb")
+    downloads.cache.unprotect("bbbb")
+    downloads.load("cccc")
+    assert downloads.evicted == ["bbbb"]
 
 
-def test_nothing_is_evicted_if_that_would_not_make_enough_room(rig: Rig) -> None:
-    rig.load("aa", "bbbbbbb")
-    rig.cache.unprotect("aa")
-    assert (rig.get("cccc"), rig.running, rig.evicted) == (None, {}, [])
+def test_nothing_is_evicted_if_that_would_not_make_enough_room(downloads: CachedDownloads) -> None:
+    downloads.load("aa", "bbbbbbb")
+    downloads.cache.unprotect("aa")
+    assert (downloads.get("cccc"), downloads.running, downloads.evicted) == (None, {}, [])
 
 
-def test_a_value_that_is_larger_than_the_cache_is_its_only_one(rig: Rig) -> None:
-    rig.load("a")
-    rig.clock.advance(PROTECTED_MS)
-    rig.load("b" * 25)
-    assert (rig.get("c"), rig.running, rig.evicted) == (None, {}, ["a"])
+def test_a_value_that_is_larger_than_the_cache_is_its_only_one(downloads: CachedDownloads) -> None:
+    downloads.load("a")
+    downloads.clock.advance(PROTECTED_MS)
+    downloads.load("b" * 25)
+    assert (downloads.get("c"), downloads.running, downloads.evicted) == (None, {}, ["a"])
 
 
-def test_the_real_size_replaces_the_estimate(rig: Rig) -> None:
-    assert rig.cache.prefetch("key", 9, lambda done: done("ab", None))
-    assert rig.cache.bytes_used == 2
+def test_the_real_size_replaces_the_estimate(downloads: CachedDownloads) -> None:
+    assert downloads.cache.prefetch("key", 9, lambda done: done("ab", None))
+    assert downloads.cache.bytes_used == 2
 
 
-def test_a_download_that_arrives_after_clear_is_freed(rig: Rig) -> None:
-    rig.load("aaaa")
-    rig.get("bbbb")
-    rig.cache.clear()
-    rig.running["bbbb"]("bbbb", None)
-    assert (rig.evicted, rig.cache.bytes_used) == (["aaaa", "bbbb"], 0)
+def test_a_download_that_arrives_after_clear_is_freed(downloads: CachedDownloads) -> None:
+    downloads.load("aaaa")
+    downloads.get("bbbb")
+    downloads.cache.clear()
+    downloads.running["bbbb"]("bbbb", None)
+    assert (downloads.evicted, downloads.cache.bytes_used) == (["aaaa", "bbbb"], 0)
 
 
-def test_an_outage_is_reported_briefly_and_the_download_is_repeated_after_a_pause(rig: Rig) -> None:
-    assert rig.fail("aaaa", RemoteError("down")) is ErrorCode.KAFKA_STORAGE_ERROR
-    rig.clock.advance(OUTAGE_SHOWN_MS + 1)
-    assert (rig.get("aaaa"), rig.running) == (None, {})
-    rig.clock.advance(RETRY_MS)
-    rig.load("aaaa")
-    assert (rig.get("aaaa"), rig.cache.bytes_used) == ("aaaa", 4)
+def test_an_outage_is_reported_briefly_and_the_download_is_repeated_after_a_pause(downloads: CachedDownloads) -> None:
+    assert downloads.fail("aaaa", RemoteError("down")) is ErrorCode.KAFKA_STORAGE_ERROR
+    downloads.clock.advance(OUTAGE_SHOWN_MS + 1)
+    assert (downloads.get("aaaa"), downloads.running) == (None, {})
+    downloads.clock.advance(RETRY_MS)
+    downloads.load("aaaa")
+    assert (downloads.get("aaaa"), downloads.cache.bytes_used) == ("aaaa", 4)
 
 
-def test_a_damaged_object_is_reported_until_it_is_downloaded_again(rig: Rig) -> None:
-    assert rig.fail("aaaa", DamagedObject("missing")) is ErrorCode.CORRUPT_MESSAGE
-    rig.clock.advance(DAMAGED_RETRY_MS)
+def test_a_damaged_object_is_reported_until_it_is_downloaded_again(downloads: CachedDownloads) -> None:
+    assert downloads.fail("aaaa", DamagedObject("missing")) is ErrorCode.CORRUPT_MESSAGE
+    downloads.clock.advance(DAMAGED_RETRY_MS)
     with pytest.raises(KafkaError, match="missing"):
-        rig.get("aaaa")
-    rig.clock.advance(1)
-    rig.load("aaaa")
+        downloads.get("aaaa")
+    downloads.clock.advance(1)
+    downloads.load("aaaa")

@@ -20,7 +20,7 @@ BATCH = batches.build([b"value"])
 CHUNKS = 120
 
 
-class Rig:
+class ChunkedRemoteLog:
     """A remote log with one record in each chunk. All requested downloads arrive together, once the reader waits."""
 
     def __init__(self, segment_chunks, ahead):
@@ -70,14 +70,14 @@ class Rig:
 
 @pytest.mark.parametrize("segment_chunks", [1, 2, 5, 30, CHUNKS])
 def test_the_read_ahead_does_not_wait_for_the_indexes_of_later_segments(segment_chunks):
-    rig = Rig(segment_chunks, ahead=8)
+    remote = ChunkedRemoteLog(segment_chunks, ahead=8)
     for offset in range(CHUNKS):
-        rig.read(offset)
-    assert rig.round_trips <= CHUNKS // 8 + 4  # with those before the read-ahead has begun
+        remote.read(offset)
+    assert remote.round_trips <= CHUNKS // 8 + 4  # with those before the read-ahead has begun
 
 
 @pytest.mark.parametrize(("segment_chunks", "ahead", "indexes"), [(1, 0, 0), (1, 2, 4), (5, 8, 3), (30, 8, 0)])
 def test_indexes_are_requested_only_twice_as_far_ahead_as_chunks(segment_chunks, ahead, indexes):
-    rig = Rig(segment_chunks, ahead)
-    rig.read(0)
-    assert sum(isinstance(job, LoadIndex) for job, _ in rig.running) == indexes
+    remote = ChunkedRemoteLog(segment_chunks, ahead)
+    remote.read(0)
+    assert sum(isinstance(job, LoadIndex) for job, _ in remote.running) == indexes

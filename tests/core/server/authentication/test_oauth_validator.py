@@ -41,7 +41,7 @@ class HeldWorker(InlineExecutor):
             super().submit(work, done)
 
 
-class Rig:
+class FileKeyValidator:
     """A checker whose keys stand in a file, and whose fetches are held."""
 
     def __init__(self, directory: Path, **given: str) -> None:
@@ -59,93 +59,93 @@ class Rig:
 
 
 def test_a_token_that_arrives_before_the_keys_waits_for_them(tmp_path: Path) -> None:
-    rig = Rig(tmp_path)
-    rig.one.tick(0)
-    early = rig.check()
+    validation = FileKeyValidator(tmp_path)
+    validation.one.tick(0)
+    early = validation.check()
     assert not early.done
-    rig.fetches.run()
+    validation.fetches.run()
     assert isinstance(early.value, ValidatedToken)
-    assert isinstance(rig.check().value, ValidatedToken)
-    assert rig.fetches.held == []
+    assert isinstance(validation.check().value, ValidatedToken)
+    assert validation.fetches.held == []
 
 
 def test_keys_that_came_while_a_token_was_checked_are_tried(tmp_path: Path) -> None:
     """Else it would cost the one fetch that a key nobody knows yet may cause."""
-    rig = Rig(tmp_path)
-    checks = rig.one._checks = HeldWorker()
-    rig.one.tick(0)
-    early = rig.check()
-    rig.fetches.run()
+    validation = FileKeyValidator(tmp_path)
+    checks = validation.one._checks = HeldWorker()
+    validation.one.tick(0)
+    early = validation.check()
+    validation.fetches.run()
     checks.run()
     checks.run()
     assert isinstance(early.value, ValidatedToken)
-    assert rig.fetches.held == []
+    assert validation.fetches.held == []
 
 
 def test_a_new_key_is_fetched_and_a_made_up_one_not_again_and_again(tmp_path: Path) -> None:
-    rig = Rig(tmp_path)
-    rig.one.tick(0)
-    rig.fetches.run()
-    rig.file.write_bytes(key_set(rsa_entry("new", rsa_key("enc"))))
-    now_s = rig.clock.wall_ms() // 1000
-    waiting = rig.one.check(token(claims(now_s), {"kid": "new"}, lambda data: rs256(data, rsa_key("enc"))))
+    validation = FileKeyValidator(tmp_path)
+    validation.one.tick(0)
+    validation.fetches.run()
+    validation.file.write_bytes(key_set(rsa_entry("new", rsa_key("enc"))))
+    now_s = validation.clock.wall_ms() // 1000
+    waiting = validation.one.check(token(claims(now_s), {"kid": "new"}, lambda data: rs256(data, rsa_key("enc"))))
     assert not waiting.done
-    rig.fetches.run()
+    validation.fetches.run()
     assert isinstance(waiting.value, ValidatedToken)
-    assert isinstance(rig.check(kid="made up").value, InvalidToken)
-    assert rig.fetches.held == []
-    rig.clock.advance(UNKNOWN_KEY_MS)
-    again = rig.check(kid="made up")
-    assert len(rig.fetches.held) == 1
-    rig.fetches.run()
+    assert isinstance(validation.check(kid="made up").value, InvalidToken)
+    assert validation.fetches.held == []
+    validation.clock.advance(UNKNOWN_KEY_MS)
+    again = validation.check(kid="made up")
+    assert len(validation.fetches.held) == 1
+    validation.fetches.run()
     assert isinstance(again.value, InvalidToken)
 
 
 def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig(tmp_path)
-    rig.one.tick(0)
-    rig.fetches.run()
-    rig.file.write_bytes(b"<html>")
-    rig.clock.advance(3_600_000)
-    rig.one.tick(0)
-    rig.fetches.run()
+    validation = FileKeyValidator(tmp_path)
+    validation.one.tick(0)
+    validation.fetches.run()
+    validation.file.write_bytes(b"<html>")
+    validation.clock.advance(3_600_000)
+    validation.one.tick(0)
+    validation.fetches.run()
     assert "the key set is not JSON; still using the previous keys" in caplog.text
-    assert isinstance(rig.check().value, ValidatedToken)
+    assert isinstance(validation.check().value, ValidatedToken)
 
 
 def test_the_number_of_waiting_validations_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
-    rig = Rig(tmp_path)
-    rig.one.tick(0)
-    waiting = [rig.check(), rig.check()]
-    assert isinstance(rig.check().value, InvalidToken)
-    rig.fetches.run()
+    validation = FileKeyValidator(tmp_path)
+    validation.one.tick(0)
+    waiting = [validation.check(), validation.check()]
+    assert isinstance(validation.check().value, InvalidToken)
+    validation.fetches.run()
     assert all(isinstance(each.value, ValidatedToken) for each in waiting)
-    assert isinstance(rig.check().value, ValidatedToken)
+    assert isinstance(validation.check().value, ValidatedToken)
 
 
 def test_unknown_key_ids_do_not_block_tokens_with_a_known_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They wait for a fetch, which a slow key server may make long."""
     monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
-    rig = Rig(tmp_path)
-    rig.one.tick(0)
-    rig.fetches.run()
-    waiting = [rig.check(kid=f"made up {number}") for number in range(3)]
+    validation = FileKeyValidator(tmp_path)
+    validation.one.tick(0)
+    validation.fetches.run()
+    waiting = [validation.check(kid=f"made up {number}") for number in range(3)]
     assert [each.done for each in waiting] == [False, False, True]
-    assert isinstance(rig.check().value, ValidatedToken)
-    rig.fetches.run()
+    assert isinstance(validation.check().value, ValidatedToken)
+    validation.fetches.run()
     assert all(isinstance(each.value, InvalidToken) for each in waiting)
-    assert isinstance(rig.check().value, ValidatedToken)
+    assert isinstance(validation.check().value, ValidatedToken)
 
 
 def test_the_unsigned_handler_accepts_only_unsigned_tokens(tmp_path: Path) -> None:
-    rig = Rig(tmp_path, **{CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER})
-    rig.one.tick(0)
-    assert rig.fetches.held == []
-    now_s = rig.clock.wall_ms() // 1000
-    plain = rig.one.check(token(claims(now_s), {"alg": "none"}, lambda _: b""))
+    validation = FileKeyValidator(tmp_path, **{CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER})
+    validation.one.tick(0)
+    assert validation.fetches.held == []
+    now_s = validation.clock.wall_ms() // 1000
+    plain = validation.one.check(token(claims(now_s), {"alg": "none"}, lambda _: b""))
     assert isinstance(plain.value, ValidatedToken)
-    assert isinstance(rig.check().value, InvalidToken)
+    assert isinstance(validation.check().value, InvalidToken)
 
 
 def test_a_missing_library_is_reported_with_its_install_command(
@@ -154,4 +154,4 @@ def test_a_missing_library_is_reported_with_its_install_command(
     monkeypatch.setitem(sys.modules, "jose", None)
     monkeypatch.delitem(sys.modules, oauth_validator.SIGNATURES, raising=False)
     with pytest.raises(ConfigError, match=r"pip install .*python-jose"):
-        Rig(tmp_path)
+        FileKeyValidator(tmp_path)

@@ -21,7 +21,7 @@ FINE = BrokerHeartbeatResponse()
 ELSEWHERE = BrokerHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)
 
 
-class Rig:
+class ControllerRouting:
     """A channel whose controller the test chooses."""
 
     def __init__(self) -> None:
@@ -40,58 +40,58 @@ class Rig:
 
 
 def test_another_node_is_asked_by_a_link() -> None:
-    rig = Rig()
-    rig.ask()
-    sent = rig.links.answer(FINE)
+    routing = ControllerRouting()
+    routing.ask()
+    sent = routing.links.answer(FINE)
     assert (sent.to, sent.request, sent.timeout_ms, sent.purpose) == (FIRST, REQUEST, 1000, "test")
-    assert rig.heard == [FINE]
+    assert routing.heard == [FINE]
 
 
 @pytest.mark.parametrize("problem", [ELSEWHERE, RequestFailure.REFUSED, RequestFailure.LOST])
 def test_the_next_controller_is_found(problem: RequestOutcome) -> None:
-    rig = Rig()
-    rig.ask()
-    rig.links.answer(problem)
-    rig.active = None
-    rig.schedule.run(200)
-    assert (rig.heard, len(rig.links.sent)) == ([], 0)
-    rig.active = SECOND
-    rig.schedule.run(50)
-    sent = rig.links.answer(FINE)
+    routing = ControllerRouting()
+    routing.ask()
+    routing.links.answer(problem)
+    routing.active = None
+    routing.schedule.run(200)
+    assert (routing.heard, len(routing.links.sent)) == ([], 0)
+    routing.active = SECOND
+    routing.schedule.run(50)
+    sent = routing.links.answer(FINE)
     assert (sent.to, sent.timeout_ms) == (SECOND, 750)
-    assert rig.heard == [FINE]
+    assert routing.heard == [FINE]
 
 
 @pytest.mark.parametrize("problem", [RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED])
 def test_timeout_login_and_version_failures_are_not_retried(problem: RequestFailure) -> None:
-    rig = Rig()
-    rig.ask()
-    rig.links.answer(problem)
-    assert rig.heard == [problem]
+    routing = ControllerRouting()
+    routing.ask()
+    routing.links.answer(problem)
+    assert routing.heard == [problem]
 
 
 def test_a_request_times_out_without_an_active_controller() -> None:
-    rig = Rig()
-    rig.active = None
-    rig.ask(120)
-    rig.schedule.run(119)
-    assert rig.heard == []
-    rig.schedule.run(1)
-    assert rig.heard == [RequestFailure.TIMED_OUT]
+    routing = ControllerRouting()
+    routing.active = None
+    routing.ask(120)
+    routing.schedule.run(119)
+    assert routing.heard == []
+    routing.schedule.run(1)
+    assert routing.heard == [RequestFailure.TIMED_OUT]
 
 
 def test_this_node_is_asked_without_a_link() -> None:
-    rig = Rig()
-    rig.active = LocalController.HERE
+    routing = ControllerRouting()
+    routing.active = LocalController.HERE
     waiting: Pending[Any] = Pending()
-    rig.here = [FINE, waiting, ELSEWHERE, FINE]
-    rig.ask()
-    assert rig.heard == []
-    rig.schedule.run()
-    assert rig.heard == [FINE]
-    rig.ask()
-    rig.schedule.run()
+    routing.here = [FINE, waiting, ELSEWHERE, FINE]
+    routing.ask()
+    assert routing.heard == []
+    routing.schedule.run()
+    assert routing.heard == [FINE]
+    routing.ask()
+    routing.schedule.run()
     waiting.complete(ELSEWHERE)
-    rig.schedule.run(100)
-    assert rig.heard == [FINE, FINE]
-    assert not rig.links.sent
+    routing.schedule.run(100)
+    assert routing.heard == [FINE, FINE]
+    assert not routing.links.sent

@@ -50,7 +50,9 @@ FETCH: Any = SimpleNamespace(
 )
 
 
-class Rig:
+class QueuedConnection:
+    """A connection's response queue, with its sink and its memory budget."""
+
     def __init__(self) -> None:
         self.sink = Sink()
         self.budget = MemoryBudget(1 << 20)
@@ -78,132 +80,132 @@ class Rig:
 
 
 def test_an_answer_that_is_there_leaves_at_once() -> None:
-    rig = Rig()
-    rig.answers.send(b"one", 1, PLAIN)
+    connection = QueuedConnection()
+    connection.answers.send(b"one", 1, PLAIN)
     piece = Piece()
-    rig.answers.send([b"head", piece], 2, FETCH)
-    assert rig.sink.sent == [b"one", [b"head", piece]]
-    assert (rig.budget.used, rig.events) == (0, [])
+    connection.answers.send([b"head", piece], 2, FETCH)
+    assert connection.sink.sent == [b"one", [b"head", piece]]
+    assert (connection.budget.used, connection.events) == (0, [])
 
 
 def test_an_answer_that_waits_holds_back_the_others() -> None:
-    rig = Rig()
-    first, second = rig.wait(), rig.wait()
-    rig.answers.send(b"third", 3, PLAIN)
-    assert rig.sink.sent == []
-    assert (rig.answers.held_bytes, rig.answers.waiting_bytes) == (8 + 5, 2 * WEIGHT)
-    assert rig.budget.used == 8 + 5 + 2 * WEIGHT
+    connection = QueuedConnection()
+    first, second = connection.wait(), connection.wait()
+    connection.answers.send(b"third", 3, PLAIN)
+    assert connection.sink.sent == []
+    assert (connection.answers.held_bytes, connection.answers.waiting_bytes) == (8 + 5, 2 * WEIGHT)
+    assert connection.budget.used == 8 + 5 + 2 * WEIGHT
     second.complete(b"second")
-    assert (rig.answers.held_bytes, rig.answers.waiting_bytes) == (8 + 5 + 8 + 6, WEIGHT), (
+    assert (connection.answers.held_bytes, connection.answers.waiting_bytes) == (8 + 5 + 8 + 6, WEIGHT), (
         "like those that never waited"
     )
-    assert rig.budget.used == 8 + 5 + 8 + 6 + WEIGHT
+    assert connection.budget.used == 8 + 5 + 8 + 6 + WEIGHT
     first.complete(b"first")
-    rig.turn()
-    assert rig.sink.sent == [[b"first", b"second", b"third"]]
-    assert (rig.budget.used, rig.answers.held_bytes, rig.answers.waiting_bytes) == (0, 0, 0)
-    assert len(rig.answers.queue) == 0
-    assert rig.events == ["less"]
+    connection.turn()
+    assert connection.sink.sent == [[b"first", b"second", b"third"]]
+    assert (connection.budget.used, connection.answers.held_bytes, connection.answers.waiting_bytes) == (0, 0, 0)
+    assert len(connection.answers.queue) == 0
+    assert connection.events == ["less"]
 
 
 def test_responses_behind_a_pending_one_stay_queued() -> None:
-    rig = Rig()
-    first = rig.wait()
-    rig.answers.send(b"a", 2, PLAIN)
-    second = rig.wait()
-    rig.answers.send(b"b", 4, PLAIN)
+    connection = QueuedConnection()
+    first = connection.wait()
+    connection.answers.send(b"a", 2, PLAIN)
+    second = connection.wait()
+    connection.answers.send(b"b", 4, PLAIN)
     first.complete(b"first")
-    rig.turn()
-    assert rig.sink.sent == [[b"first", b"a"]]
-    assert rig.budget.used == 8 + 1 + WEIGHT
+    connection.turn()
+    assert connection.sink.sent == [[b"first", b"a"]]
+    assert connection.budget.used == 8 + 1 + WEIGHT
     second.complete(b"second")
-    rig.turn()
-    assert rig.sink.sent[1:] == [[b"second", b"b"]]
+    connection.turn()
+    assert connection.sink.sent[1:] == [[b"second", b"b"]]
 
 
 def test_responses_of_one_turn_are_sent_together() -> None:
-    rig = Rig()
-    first = rig.wait()
-    second = rig.wait()
-    third = rig.wait()
+    connection = QueuedConnection()
+    first = connection.wait()
+    second = connection.wait()
+    third = connection.wait()
     first.complete(b"first")
     second.complete(b"second")
-    assert rig.sink.sent == []
-    rig.turn()
-    assert rig.sink.sent == [[b"first", b"second"]]
+    assert connection.sink.sent == []
+    connection.turn()
+    assert connection.sink.sent == [[b"first", b"second"]]
     third.complete(b"third")
-    assert rig.sink.sent[1:] == [b"third"], "alone it does not wait"
-    assert (rig.budget.used, rig.events, rig.calls) == (0, ["less", "less"], [])
+    assert connection.sink.sent[1:] == [b"third"], "alone it does not wait"
+    assert (connection.budget.used, connection.events, connection.calls) == (0, ["less", "less"], [])
 
 
 def test_due_responses_can_be_sent_at_once() -> None:
-    rig = Rig()
-    first, _second = rig.wait(), rig.wait()
+    connection = QueuedConnection()
+    first, _second = connection.wait(), connection.wait()
     first.complete(b"first")
-    assert rig.answers.due
-    rig.answers.send_due()
-    assert rig.sink.sent == [b"first"]
-    rig.turn()
-    assert (len(rig.sink.sent), rig.answers.due) == (1, False)
+    assert connection.answers.due
+    connection.answers.send_due()
+    assert connection.sink.sent == [b"first"]
+    connection.turn()
+    assert (len(connection.sink.sent), connection.answers.due) == (1, False)
 
 
 def test_closing_releases_responses_that_were_about_to_be_sent() -> None:
-    rig = Rig()
+    connection = QueuedConnection()
     piece = Piece()
-    first, _second = rig.wait(FETCH), rig.wait()
+    first, _second = connection.wait(FETCH), connection.wait()
     first.complete([b"head", piece])
-    rig.answers.close()
-    rig.turn()
-    assert (rig.sink.sent, piece.released, rig.budget.used) == ([], 1, 0)
+    connection.answers.close()
+    connection.turn()
+    assert (connection.sink.sent, piece.released, connection.budget.used) == ([], 1, 0)
 
 
 def test_slices_that_are_held_are_not_counted_and_let_go_with_the_connection() -> None:
-    rig = Rig()
+    connection = QueuedConnection()
     pieces = [Piece() for _ in range(3)]
     abandoned: list[str] = []
     first: Pending[Any] = Pending(lambda: abandoned.append("first"))
-    rig.answers.wait(first, 1, PLAIN)
-    second = rig.wait(FETCH)
-    rig.answers.send([b"head", pieces[0]], 3, FETCH)
+    connection.answers.wait(first, 1, PLAIN)
+    second = connection.wait(FETCH)
+    connection.answers.send([b"head", pieces[0]], 3, FETCH)
     second.complete([b"head", pieces[1]])
-    assert rig.budget.used == 2 * (8 + 4) + WEIGHT
-    rig.answers.close()
+    assert connection.budget.used == 2 * (8 + 4) + WEIGHT
+    connection.answers.close()
     assert [piece.released for piece in pieces] == [1, 1, 0]
-    assert (rig.budget.used, rig.answers.held_bytes, abandoned) == (0, 0, ["first"])
+    assert (connection.budget.used, connection.answers.held_bytes, abandoned) == (0, 0, ["first"])
     first.complete(b"late")
-    assert rig.sink.sent == []
+    assert connection.sink.sent == []
 
 
 def test_closing_twice_frees_once() -> None:
-    rig = Rig()
-    rig.wait()
-    rig.answers.send(b"held", 2, PLAIN)
-    rig.answers.close()
-    rig.answers.close()
-    assert rig.budget.used == 0
+    connection = QueuedConnection()
+    connection.wait()
+    connection.answers.send(b"held", 2, PLAIN)
+    connection.answers.close()
+    connection.answers.close()
+    assert connection.budget.used == 0
 
 
 def test_an_answer_that_cannot_be_encoded_ends_the_connection_and_nothing_behind_it_leaves() -> None:
-    rig = Rig()
-    first, second = rig.wait(), rig.wait(FETCH)
+    connection = QueuedConnection()
+    first, second = connection.wait(), connection.wait(FETCH)
     piece = Piece()
-    rig.answers.send([b"third", piece], 3, FETCH)
+    connection.answers.send([b"third", piece], 3, FETCH)
     second.complete(b"")
     first.complete(ValueError("bug"))
-    rig.turn()
-    assert rig.events == ["broken"]
-    assert rig.sink.sent == []
-    rig.answers.close()
-    assert (piece.released, rig.budget.used) == (1, 0)
+    connection.turn()
+    assert connection.events == ["broken"]
+    assert connection.sink.sent == []
+    connection.answers.close()
+    assert (piece.released, connection.budget.used) == (1, 0)
 
 
 def test_a_heavy_pending_response_counts_against_the_budget_at_once() -> None:
-    rig = Rig()
+    connection = QueuedConnection()
     told: list[int] = []
-    rig.budget.on_exceeded = lambda: told.append(rig.budget.used)
+    connection.budget.on_exceeded = lambda: told.append(connection.budget.used)
     heavy: Pending[Any] = Pending()
     heavy.weight = (1 << 20) + LARGE_RESPONSE_BYTES
-    rig.answers.wait(heavy, 1, PLAIN)
+    connection.answers.wait(heavy, 1, PLAIN)
     assert told == [heavy.weight]
     heavy.complete(b"")
-    assert rig.budget.used == 0
+    assert connection.budget.used == 0

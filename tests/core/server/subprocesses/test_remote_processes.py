@@ -28,7 +28,7 @@ def commit(partition, size=0):
     return CommitManifest(f"topics/logs/id/{partition}", Writer("cluster", "", False), manifest, None)
 
 
-class Rig:
+class FolderStoreProcesses:
     """`sent` has the process of each line that the broker has sent."""
 
     def __init__(self, loop, folder):
@@ -54,37 +54,37 @@ class Rig:
 
 
 @pytest.fixture(params=[uvloop, *only_in_prove(asyncio)], ids=["uvloop", "asyncio"])
-def rig(request, tmp_path, monkeypatch):
-    rig = Rig(request.param.new_event_loop(), tmp_path)
+def tiering(request, tmp_path, monkeypatch):
+    tiering = FolderStoreProcesses(request.param.new_event_loop(), tmp_path)
     send = ChildPipes.send
-    monkeypatch.setattr(ChildPipes, "send", lambda pipes, line: (rig.sent.append(pipes), send(pipes, line)))
-    yield rig
-    rig.processes.close()
-    rig.loop.run_until_complete(asyncio.sleep(0))
-    rig.loop.close()
+    monkeypatch.setattr(ChildPipes, "send", lambda pipes, line: (tiering.sent.append(pipes), send(pipes, line)))
+    yield tiering
+    tiering.processes.close()
+    tiering.loop.run_until_complete(asyncio.sleep(0))
+    tiering.loop.close()
 
 
-def test_a_job_is_sent_only_when_it_has_a_thread(rig):
-    pid = rig.suspended_child(LOAD)
-    futures = [rig.submit(LOAD) for _ in range(10)]
-    assert len(rig.sent) == THREADS
-    rig.processes.reconfigure(replace(rig.config, reader_threads=THREADS + 2))
-    assert len(rig.sent) == THREADS + 1 + 2  # the settings, and two more jobs
+def test_a_job_is_sent_only_when_it_has_a_thread(tiering):
+    pid = tiering.suspended_child(LOAD)
+    futures = [tiering.submit(LOAD) for _ in range(10)]
+    assert len(tiering.sent) == THREADS
+    tiering.processes.reconfigure(replace(tiering.config, reader_threads=THREADS + 2))
+    assert len(tiering.sent) == THREADS + 1 + 2  # the settings, and two more jobs
     os.kill(pid, signal.SIGCONT)
-    assert rig.failures(futures) == [None] * 10
+    assert tiering.failures(futures) == [None] * 10
 
 
-def test_large_jobs_wait_for_room_in_the_pipe(rig):
-    pid = rig.suspended_child(commit(0))
-    futures = [rig.submit(commit(partition, 2_000_000)) for partition in range(1, 6)]
-    assert len(rig.sent) == 1
+def test_large_jobs_wait_for_room_in_the_pipe(tiering):
+    pid = tiering.suspended_child(commit(0))
+    futures = [tiering.submit(commit(partition, 2_000_000)) for partition in range(1, 6)]
+    assert len(tiering.sent) == 1
     os.kill(pid, signal.SIGCONT)
-    assert rig.failures(futures) == [None] * 5
+    assert tiering.failures(futures) == [None] * 5
 
 
-def test_sent_and_waiting_jobs_fail_with_their_process_and_the_next_one_works(rig):
-    pid = rig.suspended_child(LOAD)
-    futures = [rig.submit(LOAD) for _ in range(10)]
+def test_sent_and_waiting_jobs_fail_with_their_process_and_the_next_one_works(tiering):
+    pid = tiering.suspended_child(LOAD)
+    futures = [tiering.submit(LOAD) for _ in range(10)]
     os.kill(pid, signal.SIGKILL)
-    assert [type(failure) for failure in rig.failures(futures)] == [RemoteError] * 10
-    assert rig.failures([rig.submit(LOAD)]) == [None]
+    assert [type(failure) for failure in tiering.failures(futures)] == [RemoteError] * 10
+    assert tiering.failures([tiering.submit(LOAD)]) == [None]

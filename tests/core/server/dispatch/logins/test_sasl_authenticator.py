@@ -18,7 +18,7 @@ from moldau.security.sasl.oauthbearer import ValidatedToken
 NOW_MS = 1_800_000_000_000
 
 
-class Rig:
+class SaslConnection:
     """A connection whose clock and timers stand still."""
 
     def __init__(self, reauth_ms: int = 0, failures_max: int = 0) -> None:
@@ -69,123 +69,127 @@ class Rig:
 
 
 def test_a_login_without_a_session_limit_sets_no_timer() -> None:
-    rig = Rig()
-    assert rig.prove() == (b"", 0)
-    assert (rig.gate, rig.ctx.principal, rig.timers) == (["open"], "User:alice", [])
+    connection = SaslConnection()
+    assert connection.prove() == (b"", 0)
+    assert (connection.gate, connection.ctx.principal, connection.timers) == (["open"], "User:alice", [])
 
 
 def test_waits_are_capped_so_that_a_session_can_be_renewed() -> None:
-    rig = Rig()
-    rig.prove()
-    assert rig.one.cap_wait_ms(500) == 500
-    rig = Rig(reauth_ms=5000)
-    rig.prove()
-    assert rig.one.cap_wait_ms(500) == 500
-    rig.now_ms = 4400
-    assert rig.one.cap_wait_ms(500) == 300
-    rig.now_ms = 6000
-    assert rig.one.cap_wait_ms(500) == 0
+    connection = SaslConnection()
+    connection.prove()
+    assert connection.one.cap_wait_ms(500) == 500
+    connection = SaslConnection(reauth_ms=5000)
+    connection.prove()
+    assert connection.one.cap_wait_ms(500) == 500
+    connection.now_ms = 4400
+    assert connection.one.cap_wait_ms(500) == 300
+    connection.now_ms = 6000
+    assert connection.one.cap_wait_ms(500) == 0
 
 
 def test_a_session_ends_and_is_renewed() -> None:
-    rig = Rig(reauth_ms=5000)
-    assert rig.prove() == (b"", 5000)
-    (delay_s, expire), *_ = rig.timers
+    connection = SaslConnection(reauth_ms=5000)
+    assert connection.prove() == (b"", 5000)
+    (delay_s, expire), *_ = connection.timers
     assert delay_s == 5.0
     expire()
-    assert rig.gate == ["open", "over"]
-    rig.now_ms = REAUTH_INTERVAL_MIN_MS
-    rig.prove()
-    assert rig.gate == ["open", "over", "shut", "open"]
-    assert rig.cancelled == 1
-    rig.one.close()
-    assert rig.cancelled == 2
+    assert connection.gate == ["open", "over"]
+    connection.now_ms = REAUTH_INTERVAL_MIN_MS
+    connection.prove()
+    assert connection.gate == ["open", "over", "shut", "open"]
+    assert connection.cancelled == 1
+    connection.one.close()
+    assert connection.cancelled == 2
 
 
 def test_a_session_without_an_end_is_not_renewed_at_once() -> None:
-    rig = Rig()
-    rig.prove()
+    connection = SaslConnection()
+    connection.prove()
     with pytest.raises(IllegalSaslState):
-        rig.one.handshake("PLAIN", 1)
+        connection.one.handshake("PLAIN", 1)
 
 
 def test_reauthentication_too_soon_or_with_version_0_is_illegal() -> None:
-    rig = Rig(reauth_ms=5000)
-    rig.prove()
-    rig.prove()  # the first renewal may come at any time
+    connection = SaslConnection(reauth_ms=5000)
+    connection.prove()
+    connection.prove()  # the first renewal may come at any time
     with pytest.raises(IllegalSaslState):
-        rig.one.handshake("PLAIN", 1)
-    rig.now_ms = REAUTH_INTERVAL_MIN_MS
+        connection.one.handshake("PLAIN", 1)
+    connection.now_ms = REAUTH_INTERVAL_MIN_MS
     with pytest.raises(IllegalSaslState):
-        rig.one.handshake("PLAIN", 0)
-    assert rig.gate == ["open", "shut", "open"]
+        connection.one.handshake("PLAIN", 0)
+    assert connection.gate == ["open", "shut", "open"]
 
 
 def test_a_failed_login_is_delayed() -> None:
-    rig = Rig()
-    rig.one.later(rig.gate.clear)
-    assert rig.timers == [(0.25, rig.gate.clear)]
+    connection = SaslConnection()
+    connection.one.later(connection.gate.clear)
+    assert connection.timers == [(0.25, connection.gate.clear)]
 
 
 def test_a_session_is_over_with_its_token() -> None:
     for reauth_ms, lifetime_ms in ((0, 4000), (9000, 4000), (3000, 3000)):
-        rig = Rig(reauth_ms=reauth_ms)
-        outcome = rig.offer_token()
-        assert rig.gate == []
-        rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
+        connection = SaslConnection(reauth_ms=reauth_ms)
+        outcome = connection.offer_token()
+        assert connection.gate == []
+        connection.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
         assert outcome.value == (b"", lifetime_ms)
-        assert (rig.gate, rig.ctx.principal, rig.timers[0][0]) == (["open"], "User:bob", lifetime_ms / 1000)
+        assert (connection.gate, connection.ctx.principal, connection.timers[0][0]) == (
+            ["open"],
+            "User:bob",
+            lifetime_ms / 1000,
+        )
 
 
 def test_a_token_that_ends_while_its_client_is_let_in_makes_no_session_without_an_end() -> None:
-    rig = Rig()
-    outcome = rig.offer_token()
+    connection = SaslConnection()
+    outcome = connection.offer_token()
     told = iter([NOW_MS + 3999, NOW_MS + 4000])
-    rig.ctx.clock.wall_ms = lambda: next(told)
-    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
+    connection.ctx.clock.wall_ms = lambda: next(told)
+    connection.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
     assert outcome.value == (b"", 1)
-    assert rig.timers[0][0] == 0.001
+    assert connection.timers[0][0] == 0.001
 
 
 def test_an_address_with_too_many_failures_is_rejected_unchecked() -> None:
-    rig = Rig(failures_max=2)
+    connection = SaslConnection(failures_max=2)
     for _ in range(2):
-        one = SaslAuthenticator(cast(Any, rig.ctx), rig.one._settings, *[rig.gate.clear] * 3)
+        one = SaslAuthenticator(cast(Any, connection.ctx), connection.one._settings, *[connection.gate.clear] * 3)
         one.handshake("PLAIN", 1)
         assert isinstance(one.step(b"\0alice\0wrong"), AuthenticationFailed)
-    rig.one.handshake("PLAIN", 1)
-    outcome = rig.one.step(b"\0alice\0secret")  # not even looked at
+    connection.one.handshake("PLAIN", 1)
+    outcome = connection.one.step(b"\0alice\0secret")  # not even looked at
     assert isinstance(outcome, AuthenticationFailed)
     assert "too many" in str(outcome)
     with pytest.raises(IllegalSaslState):
-        rig.one.handshake("PLAIN", 1)
+        connection.one.handshake("PLAIN", 1)
 
 
 def test_no_token_is_checked_after_a_failure() -> None:
     """Without headers (SaslHandshake v0) the gate does not hold back what comes behind a refusal."""
-    rig = Rig(failures_max=1)
-    rig.one._logins.failed.failed("10.0.0.1", 0)
-    rig.one.handshake("PLAIN", 0)
-    assert isinstance(rig.one.step(b"\0alice\0secret"), AuthenticationFailed)
+    connection = SaslConnection(failures_max=1)
+    connection.one._logins.failed.failed("10.0.0.1", 0)
+    connection.one.handshake("PLAIN", 0)
+    assert isinstance(connection.one.step(b"\0alice\0secret"), AuthenticationFailed)
     with pytest.raises(IllegalSaslState):
-        rig.one.step(b"\0alice\0secret")
+        connection.one.step(b"\0alice\0secret")
 
 
 def test_a_token_that_expires_during_validation_is_rejected() -> None:
-    rig = Rig()
-    outcome = rig.offer_token()
-    rig.now_ms = 5000
-    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
+    connection = SaslConnection()
+    outcome = connection.offer_token()
+    connection.now_ms = 5000
+    connection.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
     assert isinstance(outcome.value, AuthenticationFailed)
-    assert (rig.gate, rig.ctx.principal) == ([], ANONYMOUS)
+    assert (connection.gate, connection.ctx.principal) == ([], ANONYMOUS)
 
 
 def test_a_connection_closed_during_validation_starts_no_session() -> None:
-    rig = Rig()
-    rig.tokens["a.b.c"] = Pending()
-    rig.one.handshake("OAUTHBEARER", 0)
-    rig.one.step(b"n,,\x01auth=Bearer a.b.c\x01\x01")
-    rig.one.close()
-    assert rig.tokens["a.b.c"].done
-    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
-    assert (rig.gate, rig.timers) == ([], [])
+    connection = SaslConnection()
+    connection.tokens["a.b.c"] = Pending()
+    connection.one.handshake("OAUTHBEARER", 0)
+    connection.one.step(b"n,,\x01auth=Bearer a.b.c\x01\x01")
+    connection.one.close()
+    assert connection.tokens["a.b.c"].done
+    connection.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
+    assert (connection.gate, connection.timers) == ([], [])

@@ -25,7 +25,7 @@ def settings_for(server: MariaDB) -> dict[str, str]:
     }
 
 
-class Rig:
+class MySqlCapture:
     """Keeps the records and the offset of all its runs."""
 
     def __init__(self, server: MariaDB) -> None:

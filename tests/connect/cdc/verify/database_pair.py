@@ -16,7 +16,7 @@ from moldau.connect.runtime.source.source_conversion import to_record
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.verify.report import Report
 from moldau.connect.verify.verification import Limits, Verification
-from tests.connect.cdc.mysql.rig import settings_for
+from tests.connect.cdc.mysql.mysql_capture import settings_for
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import CONNECTOR_CLASS, Database
 from tests.support.apps.postgresql import PostgreSQL
