@@ -74,6 +74,18 @@ def test_there_is_one_generic_wait_function() -> None:
     assert defining == ["tests/support/waiting.py"]
 
 
+def test_only_the_shared_modules_define_a_produce_function() -> None:
+    definition = re.compile(r"^(?:async )?def _?produce\(", re.MULTILINE)
+    defining = [short(path) for path in python_files("tests") if definition.search(sources()[path])]
+    assert defining == ["tests/support/clients/producing.py", "tests/support/wire/simple_requests.py"]
+
+
+def test_no_class_is_called_just_rig() -> None:
+    """Name a class for what it sets up."""
+    definition = re.compile(r"\n *class _?Rig\b")
+    assert [short(path) for path in python_files("tests") if definition.search(sources()[path])] == []
+
+
 def test_no_pattern_repeats_a_group_possessively() -> None:
     """Python before 3.11.5 matches that wrongly. Write an atomic group instead."""
     possessive = re.compile(r"(?<!\\)\)(?:[*+?]|\{+[0-9,]+\}+)\+(?![`,])")

@@ -40,6 +40,7 @@ from tests.support.apps.web_server import WebServer
 from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.requirements import need, unavailable
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
@@ -110,14 +111,12 @@ def clickstream(old: Version, today: Version, directory: Path) -> None:
     connection = Connection.build(broker.bootstrap, "")
     users = [f"visitor-{number}" for number in range(20)]
 
-    def produce(topic: str, value: Callable[[str], dict[str, Any]]) -> None:
-        producer = connection.producer({"partitioner": "murmur2_random"})
-        for user in users:
-            producer.produce(topic, json.dumps(value(user)), user)
-        assert producer.flush(60) == 0
+    def write_for_each_user(topic: str, value: Callable[[str], dict[str, Any]]) -> None:
+        records = [ProducerRecord(json.dumps(value(user)), key=user) for user in users]
+        produce(connection, topic, records, settings={"partitioner": "murmur2_random"})
 
     def view(second: int) -> None:
-        produce("views", lambda user: {"user": user, "page": "/", "at": minute_ms + second * 1000})
+        write_for_each_user("views", lambda user: {"user": user, "page": "/", "at": minute_ms + second * 1000})
 
     def counts() -> dict[int, int]:
         rows = map(json.loads, committed_values(connection, "views-per-minute"))
@@ -136,7 +135,7 @@ def clickstream(old: Version, today: Version, directory: Path) -> None:
     with broker:
         for topic in ("views", "users", "views-per-minute"):
             Admin(connection).create_topic(topic, 4, 1, {})
-        produce("users", lambda _: {"country": "cz"})
+        write_for_each_user("users", lambda _: {"country": "cz"})
         view(1)
         view(70)
         old.moldau(

@@ -58,7 +58,7 @@ def constant(api: str, *cases: Case) -> None:
 
 
 @sample("Produce")
-def _produce(party: Party, version: int) -> Cases:
+def _produce_batches(party: Party, version: int) -> Cases:
     yield Case(transactional_id=None, acks=-1, records=party.batch())
     topic = party.marker
     transaction = party.begin(party.fresh(), topic)

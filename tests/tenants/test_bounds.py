@@ -135,7 +135,7 @@ def noise(records: int) -> list[bytes]:
     return [json.dumps(hashlib.sha256(b"%d" % number).hexdigest()).encode() for number in range(records)]
 
 
-def produce(connection: Connection, topic: str, lines: list[bytes]) -> None:
+def write_with_cli_producer(connection: Connection, topic: str, lines: list[bytes]) -> None:
     producer = CliProducer(connection, topic, ProduceOptions())
     producer.write(lines)
     producer.flush()
@@ -155,7 +155,7 @@ def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, rou
 def test_batches_stay_within_a_bound_on_their_size(tenant: Tenant, red: Connection, routes: bool) -> None:
     tenant.limit({"topic.max.max.message.bytes": "32768"})
     Admin(red).create_topic("copies", 1, 1, {})
-    produce(red, "words", noise(3000))
+    write_with_cli_producer(red, "words", noise(3000))
     worker = copying(red, routes=routes)
     worker.run()
     assert committed_values(red, "copies") == sorted(noise(3000))
@@ -164,7 +164,7 @@ def test_batches_stay_within_a_bound_on_their_size(tenant: Tenant, red: Connecti
 def test_a_record_above_a_bound_on_the_size_names_the_bound(tenant: Tenant, red: Connection) -> None:
     tenant.limit({"topic.max.max.message.bytes": "2000"})
     with pytest.raises(KafkaException) as rejected:
-        produce(red, "words", [b"x" * 3000])
+        write_with_cli_producer(red, "words", [b"x" * 3000])
     assert "limited by topic.max.max.message.bytes=2000" in limit_note(red, rejected.value.args[0].str())
 
 
@@ -172,7 +172,7 @@ def test_a_record_above_a_bound_on_the_size_names_the_bound(tenant: Tenant, red:
 def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
     tenant: Tenant, red: Connection, setting: str, value: str
 ) -> None:
-    produce(red, "words", noise(20_000))
+    write_with_cli_producer(red, "words", noise(20_000))
     tenant.limit({setting: value})
     with running(red.with_settings({"transaction.timeout.ms": "3000"}), copying) as worker:
         wait_until(lambda: f"limited by {setting}={value}" in str(worker.retried_error), "it is named")

@@ -78,24 +78,24 @@ def test_lines_are_produced_with_a_schema_and_decoded_by_consume(
     (tmp_path / "lines").write_text('{"id": 7}\n\n{"id": 8}\n')
     (tmp_path / "wrong").write_text('{"id": 7}\n{"id": "x"}\n')
 
-    def produce(file: str, which: str) -> int:
+    def produce_file(file: str, which: str) -> int:
         with (tmp_path / file).open() as lines:
             monkeypatch.setattr("sys.stdin", lines)
             return run(["produce", "topic", "-k", "k", "--schema", which])
 
-    assert produce("lines", "order.avsc") == Exit.OK
+    assert produce_file("lines", "order.avsc") == Exit.OK
     assert registry.get("/subjects") == ["topic-value"]
     assert [value for _, _, value, *_ in held.producers[0].produced] == [b"\0\0\0\0\1\x0e", b"\0\0\0\0\1\x10"]
-    assert produce("wrong", "latest") == Exit.USAGE
+    assert produce_file("wrong", "latest") == Exit.USAGE
     assert b"line 2 does not match the schema" in capfdbinary.readouterr().err
-    assert produce("lines", "9") == Exit.NOT_FOUND
-    assert produce("lines", "nothing") == Exit.USAGE
+    assert produce_file("lines", "9") == Exit.NOT_FOUND
+    assert produce_file("lines", "nothing") == Exit.USAGE
     assert run(["consume", "topic", "--exit", "--decode"]) == Exit.OK
     assert capfdbinary.readouterr().out.startswith(b'{"id":7}\nplain\n')
 
 
 @pytest.fixture
-def produce(held: FakeConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Produce:
+def run_produce(held: FakeConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Produce:
     """Runs `produce`, and returns the exit code and the keys and values that it sent."""
 
     def run_with(text: str, *options: str) -> tuple[int, list[tuple[bytes | None, bytes | None]]]:
@@ -109,26 +109,26 @@ def produce(held: FakeConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     return run_with
 
 
-def test_keys_and_values_have_formats_of_their_own(produce: Produce, capfd: pytest.CaptureFixture[str]) -> None:
+def test_keys_and_values_have_formats_of_their_own(run_produce: Produce, capfd: pytest.CaptureFixture[str]) -> None:
     options = ("-K", ":", "-Z", "--key-format", "short", "--value-format", "msgpack")
-    assert produce('7:{"a":1}\n\n-1:\n', *options) == (Exit.OK, [(b"\0\7", b"\x81\xa1a\1"), (b"\xff\xff", None)])
-    assert produce("7:1\n70000:1\n", *options) == (Exit.USAGE, [])
+    assert run_produce('7:{"a":1}\n\n-1:\n', *options) == (Exit.OK, [(b"\0\7", b"\x81\xa1a\1"), (b"\xff\xff", None)])
+    assert run_produce("7:1\n70000:1\n", *options) == (Exit.USAGE, [])
     assert "line 2 has a key that is not valid as short: 70000 does not fit 16 bits" in capfd.readouterr().err
-    assert produce("\n", "-k", "1", "-Z", "--key-format", "short") == (Exit.OK, [(b"\0\1", None)])
-    assert produce("1\n", "--value-format", "long", "--schema", "1") == (Exit.USAGE, [])
+    assert run_produce("\n", "-k", "1", "-Z", "--key-format", "short") == (Exit.OK, [(b"\0\1", None)])
+    assert run_produce("1\n", "--value-format", "long", "--schema", "1") == (Exit.USAGE, [])
 
 
 def test_a_schema_format_uses_the_latest_version(
-    registry: Api, produce: Produce, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    registry: Api, run_produce: Produce, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    assert produce("a\n", "--value-format", "avro") == (Exit.NOT_FOUND, [])
+    assert run_produce("a\n", "--value-format", "avro") == (Exit.NOT_FOUND, [])
     (tmp_path / "schema.txt").write_text('"string"')
     written = (Exit.OK, [(None, b"\0\0\0\0\1\2a"), (None, b"\0\0\0\0\1\2a"), (None, b"\0\0\0\0\1\0027")])
-    assert produce('a\n"a"\n7\n', "--value-format", "avro", "--schema", "schema.txt") == written
-    assert produce('a\n"a"\n7\n', "--value-format", "avro") == written
-    assert produce("a\n", "--value-format", "protobuf") == (Exit.USAGE, [])
+    assert run_produce('a\n"a"\n7\n', "--value-format", "avro", "--schema", "schema.txt") == written
+    assert run_produce('a\n"a"\n7\n', "--value-format", "avro") == written
+    assert run_produce("a\n", "--value-format", "protobuf") == (Exit.USAGE, [])
     (tmp_path / "order.avsc").write_text(ORDER)
-    assert produce("a\n", "--schema", "order.avsc") == (Exit.CHECK_FAILED, [])
+    assert run_produce("a\n", "--schema", "order.avsc") == (Exit.CHECK_FAILED, [])
     assert "changed from string to Order" in capfd.readouterr().err
 
 
@@ -147,14 +147,14 @@ def test_a_schema_format_uses_the_latest_version(
     ],
 )
 def test_ndjson_copies_a_record_exactly(
-    client: RegistryClient, produce: Produce, name: str, data: bytes, shown: str
+    client: RegistryClient, run_produce: Produce, name: str, data: bytes, shown: str
 ) -> None:
     client.register("topic-value", ORDER)
     record = FakeMessage(data, None)
     OutputDecoder(None, name, lambda: client)(record)
     line = msgspec.json.encode(as_json(record)).decode()
     assert shown in line
-    assert produce(line, "-i", "ndjson", "--value-format", name) == (Exit.OK, [(None, data)])
+    assert run_produce(line, "-i", "ndjson", "--value-format", name) == (Exit.OK, [(None, data)])
 
 
 def test_a_schema_format_prints_nothing_undecoded_during_an_outage(
@@ -192,7 +192,7 @@ def test_a_schema_format_prints_nothing_undecoded_during_an_outage(
 def test_a_copy_has_a_schema_id_header_only_with_the_bytes_that_it_describes(
     client: RegistryClient,
     held: FakeConnection,
-    produce: Produce,
+    run_produce: Produce,
     part: str,
     schema_type: str,
     data: bytes,
@@ -208,5 +208,5 @@ def test_a_copy_has_a_schema_id_header_only_with_the_bytes_that_it_describes(
     OutputDecoder(read_as if is_key else None, None if is_key else read_as, lambda: client)(record)
     line = msgspec.json.encode(as_json(record)).decode()
     sent = (copy, None) if is_key else (None, copy)
-    assert produce(line, "-i", "ndjson", f"--{part}-format", written_as) == (Exit.OK, [sent])
+    assert run_produce(line, "-i", "ndjson", f"--{part}-format", written_as) == (Exit.OK, [sent])
     assert held.producers[0].produced[0][-1] == (headers if keeps_id else headers[:1])

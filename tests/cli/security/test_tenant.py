@@ -119,7 +119,7 @@ def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
 ) -> None:
     blue = f"--command-config {site.properties('blue/admin', Path('blue.properties'))}"
 
-    def produce(expected: Exit) -> str:
+    def run_produce(expected: Exit) -> str:
         Path("lines").write_text("one\n")
         with Path("lines").open() as lines:
             monkeypatch.setattr("sys.stdin", lines)
@@ -127,15 +127,15 @@ def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
 
     assert "logs in as blue/alice" in moldau(f"user create alice --generate {blue}")
     moldau(f"topic create orders --partitions 2 {blue}")
-    produce(Exit.OK)
+    run_produce(Exit.OK)
     wait_until(lambda: moldau.json("tenant describe blue")["usage"]["partitions"] == 2, "the partitions are counted")
     assert "over its limit on partitions: 2 of 1" in moldau("tenant alter blue --partitions 1 --groups 0")
     assert "limited by max.groups=0" in moldau(f"consume orders --group billing --exit {blue}", Exit.ERROR)
     wait_until(lambda: moldau.json("tenant describe blue")["usage"]["storage_bytes"] > 1, "the record is counted")
     moldau("tenant alter blue --storage 1")
-    assert "limited by max.storage.bytes=1" in produce(Exit.ERROR)
+    assert "limited by max.storage.bytes=1" in run_produce(Exit.ERROR)
     moldau("tenant alter blue --storage unlimited --producer-ids 1")
-    assert "limited by max.producer.ids=1" in produce(Exit.DENIED)
+    assert "limited by max.producer.ids=1" in run_produce(Exit.DENIED)
     assert "ask the cluster's operator" in moldau(f"tenant alter blue --groups 9 {blue}", Exit.DENIED)
     assert "again" not in moldau(f"tenant delete blue --yes {blue}", Exit.DENIED)
     moldau("tenant alter blue --connections 0")

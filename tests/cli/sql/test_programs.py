@@ -26,12 +26,12 @@ from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import prefix
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.connect_cluster import committed_records
-from tests.support.apps.shop_processes import produce
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 from tests.support.brokers.process import clean_environment
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.projects import MOLDAU
+from tests.support.clients.producing import produce
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.wire.topic_admin import make_topics

@@ -21,6 +21,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -38,11 +39,9 @@ def connection(broker: InProcessBroker) -> Connection:
     return Connection.build(address(broker), "")
 
 
-def produce(broker: InProcessBroker, topic: str, values: list[str], partition: int = 0, **settings: str) -> None:
-    producer = Producer({"bootstrap.servers": address(broker), **settings})
-    for value in values:
-        producer.produce(topic, value, partition=partition)
-    assert producer.flush(30) == 0
+def write_values(broker: InProcessBroker, topic: str, values: list[str], partition: int = 0, **settings: str) -> None:
+    records = [ProducerRecord(value, partition=partition) for value in values]
+    produce(address(broker), topic, records, settings=settings)
 
 
 def values(reader: BulkReader, count: int) -> list[tuple[int, str]]:
@@ -60,7 +59,7 @@ def test_every_record_of_every_partition_once_and_in_order(broker: InProcessBrok
     make_topic(address(broker), "orders", 2)
     sent = {partition: [f"{partition}-{number}" for number in range(500)] for partition in (0, 1)}
     for partition, texts in sent.items():
-        produce(broker, "orders", texts, partition, **{"compression.type": "zstd"} if partition else {})
+        write_values(broker, "orders", texts, partition, **{"compression.type": "zstd"} if partition else {})
     with BulkReader(connection(broker), partition_max_bytes=2000) as reader:
         reader.seek({("orders", 0): 0, ("orders", 1): 0})
         got = values(reader, 1000)
@@ -74,7 +73,7 @@ def test_fetched_records_are_returned_although_the_next_request_fails(
     broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make_topic(address(broker), "orders", 1)
-    produce(broker, "orders", ["a"])
+    write_values(broker, "orders", ["a"])
     send = BrokerConnection.send
 
     def send_until_a_record_has_arrived(link: BrokerConnection, *request: Any) -> Any:
@@ -93,7 +92,7 @@ def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProce
     make_topic(address(broker), "orders", 4)
     for partition in range(4):
         for number in range(12):  # each a batch of its own
-            produce(broker, "orders", [f"{number:0500}"], partition)
+            write_values(broker, "orders", [f"{number:0500}"], partition)
     with BulkReader(connection(broker), max_bytes=600, partition_max_bytes=600) as reader:
         reader.seek({("orders", partition): 0 for partition in range(4)})
         assert {partition for partition, _ in values(reader, 12)} == {0, 1, 2, 3}
@@ -101,7 +100,7 @@ def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProce
 
 def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
-    produce(broker, "orders", ["a"])
+    write_values(broker, "orders", ["a"])
     raise_open_files_limit()
     with ExitStack() as files:
         for _ in range(1100):
@@ -133,7 +132,7 @@ def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InPro
         read_until_empty()
         assert set(reader.empty_at_ms) == {quiet}  # an open transaction is data that is still to come
         assert began_ms <= reader.empty_at_ms[quiet] <= time.time_ns() // 1_000_000
-        produce(broker, "orders", ["a"])
+        write_values(broker, "orders", ["a"])
         assert values(reader, 1) == [(0, "a")]
         assert reader.empty_at_ms == {}
         for change in (lambda: reader.seek({quiet: 0}), lambda: reader.forget([quiet])):
@@ -148,7 +147,7 @@ def test_catching_up_needs_a_recent_fetch_and_no_open_transaction(broker: InProc
     make_topic(address(broker), "orders", 2)
     finished = ("orders", 0)
     blocked = ("orders", 1)
-    produce(broker, "orders", ["a"])
+    write_values(broker, "orders", ["a"])
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
     producer.init_transactions(30)
     producer.begin_transaction()
@@ -168,7 +167,7 @@ def test_catching_up_needs_a_recent_fetch_and_no_open_transaction(broker: InProc
 
 def test_reading_can_start_in_the_middle_of_a_batch(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
-    produce(broker, "orders", ["a", "b", "c", "d"], **{"linger.ms": "100"})
+    write_values(broker, "orders", ["a", "b", "c", "d"], **{"linger.ms": "100"})
     with BulkReader(connection(broker)) as reader:
         reader.seek({("orders", 0): 2})
         assert reader.drained() == set()  # nobody knows yet
@@ -177,11 +176,11 @@ def test_reading_can_start_in_the_middle_of_a_batch(broker: InProcessBroker) -> 
 
 def test_a_seek_discards_the_response_in_flight(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
-    produce(broker, "orders", ["a", "b"])
+    write_values(broker, "orders", ["a", "b"])
     with BulkReader(connection(broker)) as reader:
         reader.seek({("orders", 0): 0})
         assert [text for _, text in values(reader, 2)] == ["a", "b"]  # and the next request is sent
-        produce(broker, "orders", ["c"])
+        write_values(broker, "orders", ["c"])
         reader.seek({("orders", 0): 1})
         assert [text for _, text in values(reader, 2)] == ["b", "c"]
         reader.forget([("orders", 0)])
@@ -219,7 +218,7 @@ def test_the_end_offset_stops_at_an_open_transaction_unless_asked(broker: InProc
 
 def test_offsets_are_looked_up_by_time_and_at_both_ends(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
-    produce(broker, "orders", ["a", "b"], partition=1)
+    write_values(broker, "orders", ["a", "b"], partition=1)
     keys = [("orders", 0), ("orders", 1)]
     with BulkReader(connection(broker)) as reader:
         assert reader.partitions("orders") == 2
@@ -234,7 +233,7 @@ def test_offsets_are_looked_up_by_time_and_at_both_ends(broker: InProcessBroker)
 def test_partitions_are_forgotten_when_they_reach_their_end(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 3)
     for partition, count in ((0, 1), (1, 40)):
-        produce(broker, "orders", ["x" * 100] * count, partition)
+        write_values(broker, "orders", ["x" * 100] * count, partition)
     with BulkReader(connection(broker), partition_max_bytes=1000) as reader:
         keys = [("orders", partition) for partition in range(3)]
         ends = reader.offsets(keys, LATEST)
@@ -248,7 +247,7 @@ def test_partitions_are_forgotten_when_they_reach_their_end(broker: InProcessBro
 
 def test_an_offset_out_of_range_is_reported_and_can_be_replaced(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
-    produce(broker, "orders", ["a"], partition=1)
+    write_values(broker, "orders", ["a"], partition=1)
     with BulkReader(connection(broker)) as reader:
         reader.seek({("orders", 0): 5, ("orders", 1): 0})
         assert [text for _, text in values(reader, 1)] == ["a"]  # what came with the failure is not lost
@@ -256,13 +255,13 @@ def test_an_offset_out_of_range_is_reported_and_can_be_replaced(broker: InProces
             values(reader, 1)
         assert (refused.value.key, refused.value.offset) == (("orders", 0), 5)
         reader.seek({("orders", 0): 0})
-        produce(broker, "orders", ["b"])
+        write_values(broker, "orders", ["b"])
         assert values(reader, 1) == [(0, "b")]
 
 
 def test_a_topic_that_was_made_again_is_another_one(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
-    produce(broker, "orders", ["a"])
+    write_values(broker, "orders", ["a"])
     with BulkReader(connection(broker), max_wait_ms=50) as reader:
         reader.seek({("orders", 0): 0})
         assert len(values(reader, 1)) == 1
@@ -277,7 +276,7 @@ def test_a_topic_that_was_made_again_is_another_one(broker: InProcessBroker) -> 
 def test_a_broker_that_is_away_is_waited_for(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         make_topic(address(broker), "orders", 1)
-        produce(broker, "orders", ["a"])
+        write_values(broker, "orders", ["a"])
         reader = BulkReader(connection(broker), max_wait_ms=50)
         reader.seek({("orders", 0): 0})
         assert len(values(reader, 1)) == 1
@@ -285,7 +284,7 @@ def test_a_broker_that_is_away_is_waited_for(tmp_path: Path) -> None:
     assert reader.read(0.3) == []
     assert str(port) in reader.problem or "connection" in reader.problem
     with InProcessBroker(tmp_path, {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}) as broker:
-        produce(broker, "orders", ["b"])
+        write_values(broker, "orders", ["b"])
         assert values(reader, 1) == [(0, "b")]
         assert reader.problem == ""
         reader.close()

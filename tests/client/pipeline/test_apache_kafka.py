@@ -13,9 +13,9 @@ from moldau.client.config import Connection
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph
 from moldau.client.pipeline.monitor import PipelineMonitor
 from tests.support import foreign
-from tests.support.apps.shop_processes import produce
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.clients.producing import produce
 from tests.support.peer import ApacheKafka
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic

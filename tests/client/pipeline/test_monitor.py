@@ -24,9 +24,10 @@ from moldau.worker.rest_server import RestServer
 from tests.client.pipeline.local_program import run_here, running_here
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.connect_rig import QUICK, ConnectRig
-from tests.support.apps.shop_processes import BROKER, ShopProcess, fill_shop, produce
+from tests.support.apps.shop_processes import BROKER, ShopProcess, fill_shop
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.clients.producing import produce
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 

@@ -24,6 +24,7 @@ from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.cli.in_process import run_with_files
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -58,11 +59,9 @@ def numbers(directory: Path) -> list[int]:
         return [number for (number,) in database.execute("SELECT n FROM lines ORDER BY n")]
 
 
-def produce(rig: ConnectRig, *values: int, key: bytes | None = None) -> None:
-    producer = rig.connection.producer({})
-    for number in values:
-        producer.produce("lines", b'{"n":%d}' % number, key or b'{"n":%d}' % number)
-    assert not producer.flush()
+def write_numbers(rig: ConnectRig, *numbers: int, key: bytes | None = None) -> None:
+    values = [b'{"n":%d}' % number for number in numbers]
+    produce(rig.connection, "lines", [ProducerRecord(value, key=key or value) for value in values])
 
 
 def run(rig: ConnectRig, *configs: dict[str, str]) -> None:
@@ -72,11 +71,11 @@ def run(rig: ConnectRig, *configs: dict[str, str]) -> None:
 
 def lose_written_records(sites: Sites, *sinks: dict[str, str], key: bytes | None = None) -> None:
     """Let the sinks write 1 to 4. The new site has only 1 and 2, and its groups have read only 1."""
-    produce(sites.old, 1, key=key)
+    write_numbers(sites.old, 1, key=key)
     run(sites.old, *sinks)
-    produce(sites.old, 2, key=key)
+    write_numbers(sites.old, 2, key=key)
     sites.fail_over()
-    produce(sites.old, 3, 4, key=key)
+    write_numbers(sites.old, 3, 4, key=key)
     run(sites.old, *sinks)
 
 
@@ -85,7 +84,7 @@ def test_sinks_continue_exactly_where_the_loss_began(sites: Sites, tmp_path: Pat
     s3 = {"name": "s3", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}
     sinks = sql_sink(tmp_path), {**s3_memory.SETTINGS, **s3}
     lose_written_records(sites, *sinks)
-    produce(sites.new, 101, 102, 103)
+    write_numbers(sites.new, 101, 102, 103)
     for sink in sinks:
         assert f"`moldau connector repair {sink['name']}`" in str(sites.new.once(sink).failure)
         assert "continues lines-0 at offset 2" in sites.repair(sink)
@@ -99,7 +98,7 @@ def test_sinks_continue_exactly_where_the_loss_began(sites: Sites, tmp_path: Pat
 def test_a_copy_of_a_table_is_rebuilt_without_the_lost_rows(sites: Sites, tmp_path: Path) -> None:
     sink = sql_sink(tmp_path) | KEYED | {"key.converter": "JsonConverter", "key.converter.schemas.enable": "false"}
     lose_written_records(sites, sink)
-    produce(sites.new, 101)
+    write_numbers(sites.new, 101)
     assert "`moldau connector repair db --rebuild`" in str(sites.new.once(sink).failure)
     with pytest.raises(ConfigError, match="Add --rebuild"):
         sites.repair(sink | {"pk.mode": "kafka", "pk.fields": "", "delete.enabled": "false"})
@@ -120,7 +119,7 @@ def test_elasticsearch_tells_new_records_from_lost_ones(sites: Sites) -> None:
         by_key = common | {"name": "keys", "index": "keys", "key.ignore": "false"}
         by_offset = common | {"name": "offsets", "index": "offsets", "key.ignore": "true"}
         lose_written_records(sites, by_key, by_offset, key=b"7")
-        produce(sites.new, 101, key=b"7")
+        write_numbers(sites.new, 101, key=b"7")
         run(sites.new, by_key, by_offset)
         assert search.documents("keys") == {"7": {"n": 101}}
         assert sorted(document["n"] for document in search.documents("offsets").values()) == [1, 2, 3, 4, 101]

@@ -22,6 +22,7 @@ from tests.connect.sql.sink.test_connector import UPSERT, records, run
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.ports import free_port
+from tests.support.clients.producing import produce
 from tests.support.requirements import need
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -31,11 +32,8 @@ def _sink(target: Target, **more: str) -> dict[str, str]:
     return {"name": "c", "connector.class": "JdbcSink", "topics": "lines", "connection.url": target.url, **more}
 
 
-def _produce(rig: ConnectRig, *values: bytes, topic: str = "lines") -> None:
-    producer = rig.connection.producer({})
-    for value in values:
-        producer.produce(topic, b'{"id":%b}' % value)
-    producer.flush()
+def _write_ids(rig: ConnectRig, *ids: bytes, topic: str = "lines") -> None:
+    produce(rig.connection, topic, [b'{"id":%b}' % each for each in ids])
 
 
 def _once(rig: ConnectRig, config: dict[str, str]) -> WorkerTask:
@@ -51,14 +49,14 @@ def _once(rig: ConnectRig, config: dict[str, str]) -> WorkerTask:
 @pytest.mark.slow
 def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: ConnectRig, sqlite: Target) -> None:
     config = _sink(sqlite, **{"errors.tolerance": "all"})
-    _produce(rig, b"1", b"2")
+    _write_ids(rig, b"1", b"2")
     assert "the table lines does not exist" in str(_once(rig, config).failure)
     sqlite.sql("CREATE TABLE lines (id int)")
     _once(rig, config)
     Admin(rig.connection).delete_topic("lines")
     assert "lines" in str(_once(rig, config).failure)
     make_topic(rig.connection.bootstrap, "lines", 1)
-    _produce(rig, b"3", b"4", b"5")
+    _write_ids(rig, b"3", b"4", b"5")
     _once(rig, config)
     assert sqlite.sql("SELECT id FROM lines") == [(1,), (2,), (3,), (4,), (5,)]
 
@@ -67,8 +65,8 @@ def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: ConnectR
 def test_once_writes_the_other_tables_before_it_fails(rig: ConnectRig, sqlite: Target) -> None:
     for topic in ("absent", "bad"):
         make_topic(rig.connection.bootstrap, topic, 1)
-        _produce(rig, b"1", b'"x"', b"2", topic=topic)
-    _produce(rig, b"1", b"2")
+        _write_ids(rig, b"1", b'"x"', b"2", topic=topic)
+    _write_ids(rig, b"1", b"2")
     for table in ("lines", "bad"):
         sqlite.sql(f"CREATE TABLE {table} (id int)")
     assert _once(rig, _sink(sqlite, topics="absent,bad,lines")).state is TaskState.FAILED
@@ -80,13 +78,13 @@ def test_once_writes_the_other_tables_before_it_fails(rig: ConnectRig, sqlite: T
 def test_a_locked_table_holds_up_no_other(rig: ConnectRig, target: Target) -> None:
     make_topic(rig.connection.bootstrap, "busy", 1)
     target.sql('CREATE TABLE busy (id int); CREATE TABLE "lines" (id int)')
-    _produce(rig, b"1", topic="busy")
+    _write_ids(rig, b"1", topic="busy")
     with rig.worker() as running:
         with target.connect_mariadb() if target.server else psycopg.connect(target.url.removeprefix("jdbc:")) as other:
             other.cursor().execute("LOCK TABLE busy WRITE" if target.server else "LOCK TABLE busy")
             (task,) = running.create(_sink(target, topics="busy,lines", **{"moldau.lock.timeout.ms": "200"})).tasks
             wait_until(lambda: "the table busy is locked" in task.trace, state=lambda: task.trace)
-            _produce(rig, b"2")
+            _write_ids(rig, b"2")
             wait_until(lambda: target.sql('SELECT id FROM "lines"') == [(2,)])
             assert task.state is TaskState.RUNNING
         wait_until(lambda: target.sql("SELECT id FROM busy") == [(1,)] and not task.trace)
@@ -94,7 +92,7 @@ def test_a_locked_table_holds_up_no_other(rig: ConnectRig, target: Target) -> No
 
 def test_the_records_before_a_rejected_one_are_written(rig: ConnectRig, sqlite: Target) -> None:
     sqlite.sql("CREATE TABLE lines (id int)")
-    _produce(rig, b"1", b'"x"', b"2")
+    _write_ids(rig, b"1", b'"x"', b"2")
     assert str(_once(rig, _sink(sqlite)).failure).startswith("lines-0, offset 1: ")
     assert sqlite.sql("SELECT id FROM lines") == [(1,)]
 
@@ -105,7 +103,7 @@ def test_deleting_a_connector_cancels_its_statement(
 ) -> None:
     monkeypatch.setattr(task_control, "_INTERRUPT_AFTER_S", 0.0)
     postgresql.sql("CREATE TABLE lines (id int)")
-    _produce(rig, b"1")
+    _write_ids(rig, b"1")
     waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
     with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
         other.execute("LOCK lines")
@@ -119,7 +117,7 @@ def test_deleting_a_connector_cancels_its_statement(
 @pytest.mark.slow
 def test_a_lost_connection_skips_no_record(rig: ConnectRig, postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE lines (id int)")
-    _produce(rig, b"1", b"2", b"3")
+    _write_ids(rig, b"1", b"2", b"3")
     terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock'"
     with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
         other.execute("LOCK lines IN SHARE MODE")  # the sink waits in the middle of its batch
@@ -135,7 +133,7 @@ def test_once_ends_when_the_records_do_not_come(
 ) -> None:
     monkeypatch.setattr(sink_task, "_ONCE_SILENCE_S", 0.0)
     monkeypatch.setattr(sink_task.SinkTask, "_read", lambda self: [])  # as from a partition without a leader
-    _produce(rig, b"1")
+    _write_ids(rig, b"1")
     assert "although it is not at the end of its topics" in str(_once(rig, _sink(sqlite)).failure)
 
 

@@ -24,6 +24,7 @@ from moldau.core.base.backoff import Backoff
 from moldau.serialization.errors import RegistryUnavailable
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.transform_functions import Remembering
+from tests.support.clients.producing import produce
 from tests.support.wire.topic_admin import make_topic
 
 MODULE = "tests.support.apps.transform_functions"
@@ -47,11 +48,8 @@ def sink(rig: ConnectRig) -> Iterator[dict[str, str]]:
     Remembering.records.clear()
 
 
-def produce(rig: ConnectRig, *texts: str) -> None:
-    producer = rig.connection.producer({})
-    for text in texts:
-        producer.produce("lines", json.dumps(text))
-    producer.flush()
+def write_texts(rig: ConnectRig, *texts: str) -> None:
+    produce(rig.connection, "lines", [json.dumps(text) for text in texts])
 
 
 def test_a_source_routes_and_stores_the_offset_after_dropped_records(rig: ConnectRig) -> None:
@@ -106,7 +104,7 @@ def test_transforms_see_a_batch_once_while_the_registry_is_away(
 def test_a_sink_commits_where_it_read_and_keeps_the_original_as_a_dead_letter(
     rig: ConnectRig, sink: dict[str, str]
 ) -> None:
-    produce(rig, *"01234")
+    write_texts(rig, *"01234")
     dead = {"errors.deadletterqueue.topic.name": "dead", "errors.deadletterqueue.context.headers.enable": "true"}
     config = sink | functions("by_remainder", routed=True) | TOLERANT | dead | {"admin.override.client.id": "mine"}
     task = rig.once(config)
@@ -130,7 +128,7 @@ def test_a_sink_commits_where_it_read_and_keeps_the_original_as_a_dead_letter(
 def test_a_sink_writes_no_part_of_a_rejected_message(
     rig: ConnectRig, sink: dict[str, str], steps: tuple[str, ...]
 ) -> None:
-    produce(rig, "a b", "c bad bad d", "e")
+    write_texts(rig, "a b", "c bad bad d", "e")
     assert "lines-0, offset 1" in str(rig.once(sink | functions(*steps)).failure)
     assert [each.value for each in Remembering.records] == ["a", "b"]
     assert rig.once(sink | functions(*steps) | TOLERANT).skipped == 1
@@ -164,7 +162,7 @@ def test_a_source_preview_shows_what_each_transform_does(rig: ConnectRig, tmp_pa
 
 
 def test_a_sink_preview_shows_steps_and_unreadable_records(rig: ConnectRig, tmp_path: Path) -> None:
-    produce(rig, "a b")
+    write_texts(rig, "a b")
     rig.produce(b"{")
     good, bad = json.loads(previewed(rig, tmp_path / "c.json", rig.sink() | functions("words"), "-o", "json"))
     assert (good["input"]["value"], good["input"]["offset"]) == ("a b", 0)
@@ -177,7 +175,7 @@ def test_a_secret_in_a_record_is_hidden(
     rig: ConnectRig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("API_KEY", "s3cret")
-    produce(rig, "a")
+    write_texts(rig, "a")
     config = rig.sink() | functions("quotes_headers") | TOLERANT | {"errors.log.enable": "true"}
     config |= {"transforms": "key,quotes_headers", "transforms.key.type": "InsertHeader"}
     config |= {"transforms.key.header": "key", "transforms.key.value.literal": "${env:API_KEY}"}

@@ -17,8 +17,8 @@ from moldau.client.pipeline.monitor import PipelineMonitor, empty_sample
 from moldau.console.monitoring.cluster_monitor import ClusterMonitor
 from moldau.console.monitoring.findings import HealthFinding, Severity
 from moldau.console.pages import pipeline_map
-from tests.support.apps.shop_processes import produce
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.producing import produce
 from tests.support.clients.transactional_topic import TransactionalTopic
 from tests.support.console.asgi_client import Web
 from tests.support.wire.topic_admin import make_topics

@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -16,11 +17,9 @@ RECORDS = 4000
 VALUE = 1500
 
 
-def produce(bootstrap: str, topic: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 5, "batch.num.messages": 100})
-    for number in range(RECORDS):
-        producer.produce(topic, b"%06d" % number + b"x" * VALUE, partition=0)
-    assert producer.flush(60) == 0
+def write_numbered_records(bootstrap: str, topic: str) -> None:
+    records = (ProducerRecord(b"%06d" % number + b"x" * VALUE, partition=0) for number in range(RECORDS))
+    produce(bootstrap, topic, records, settings={"linger.ms": 5, "batch.num.messages": 100})
 
 
 def read(bootstrap: str, topic: str, start: int) -> tuple[list[bytes], str]:
@@ -55,7 +54,7 @@ def test_a_flipped_bit_in_a_closed_segment_is_reported_and_not_served(
     with InProcessBroker(tmp_path) as broker:
         bootstrap = f"{broker.host}:{broker.port}"
         make_topic(bootstrap, "t", configs={"segment.bytes": "1048576"})
-        produce(bootstrap, "t")
+        write_numbered_records(bootstrap, "t")
     segments = sorted((tmp_path / "t-0").glob("*.log"))
     assert len(segments) > 3
     victim = segments[1]

@@ -26,7 +26,7 @@ TOPIC = "orders"
 PARTITIONS = 20
 
 
-def produce(connection: Wire, value: bytes) -> list[int]:
+def append_to_every_partition(connection: Wire, value: bytes) -> list[int]:
     """One record for every partition in one request; the partitions that acknowledged it."""
     parts = [
         PartitionProduceData(index=n, records=batches.build([value], batches.Producer())) for n in range(PARTITIONS)
@@ -50,7 +50,7 @@ def test_nothing_is_acknowledged_that_an_overlay_lost(tmp_path: Path, method: st
                         disk.fill()
                     value = b"%d" % number * 50_000
                     try:
-                        taken = produce(connection, value)
+                        taken = append_to_every_partition(connection, value)
                     except Closed:
                         break  # without its only data directory the broker ends
                     for partition in taken:

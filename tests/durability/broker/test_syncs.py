@@ -6,7 +6,6 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -19,6 +18,7 @@ from tests.support.scale import amount, only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.simple_requests import Topic, produce
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import Send, problems
 from tests.support.workloads.producer_load import IdempotentProducer, RawProducer, produce_request, read_all
@@ -47,10 +47,9 @@ def connect(broker: Faulty) -> Wire:
     return Wire(broker.host, broker.port)
 
 
-def produce(connection: Wire, value: bytes, **more: Any) -> tuple[int, int]:
-    """The error code and the base offset of one acks=all batch."""
-    answer = connection.call(produce_request(TOPIC, 0, [value], **more), ProduceResponse, 9)
-    part = answer.responses[0].partition_responses[0]
+def append_value(connection: Wire, value: bytes, *, acks: int = -1) -> tuple[int, int]:
+    """Append a batch of one record. Return the error code and the base offset."""
+    part = produce(connection, Topic(TOPIC), batches.build([value]), acks=acks)
     return part.error_code, part.base_offset
 
 
@@ -88,7 +87,7 @@ class Watcher:
 
 def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: Faulty, result: Result) -> None:
     with connect(broker) as connection:
-        assert produce(connection, b"before")[0] == 0
+        assert append_value(connection, b"before")[0] == 0
         watcher = Watcher(broker, 0)
         watcher.wait_for(b"before")
         broker.delay_syncs(DELAY_MS)
@@ -97,11 +96,11 @@ def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: F
         for number in range(3):
             value = b"slow %d" % number
             begun = time.monotonic()
-            assert produce(connection, value)[0] == 0
+            assert append_value(connection, value)[0] == 0
             answered.append(time.monotonic() - begun)
             shown.append(watcher.wait_for(value) - begun)
         begun = time.monotonic()
-        assert produce(connection, b"acks=1", acks=1)[0] == 0
+        assert append_value(connection, b"acks=1", acks=1)[0] == 0
         shown.append(watcher.wait_for(b"acks=1") - begun)
         watcher.stop()
     result(soonest_answer_ms=round(min(answered) * 1000), soonest_seen_ms=round(min(shown) * 1000))
@@ -133,11 +132,11 @@ def test_the_retry_of_a_batch_that_is_not_synced_yet_waits_for_its_sync(broker: 
 
 def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faulty) -> None:
     with connect(broker) as connection:
-        assert produce(connection, b"kept") == (0, 0)
+        assert append_value(connection, b"kept") == (0, 0)
         broker.fail_syncs()
         for number in range(20):
             try:
-                code, _ = produce(connection, b"refused %d" % number)
+                code, _ = append_value(connection, b"refused %d" % number)
             except (Closed, OSError):
                 break
             assert code != 0
@@ -149,7 +148,7 @@ def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faul
     stored = read_all(broker.bootstrap, TOPIC, 2)[0]
     assert stored[0] == (0, b"kept")
     with connect(broker) as connection:
-        code, offset = produce(connection, b"after")
+        code, offset = append_value(connection, b"after")
         assert (code, offset) == (0, len(stored))
 
 

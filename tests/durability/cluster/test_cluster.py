@@ -7,12 +7,13 @@ import signal
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.cluster import Cluster, SideBySide
 from tests.support.brokers.process import children_of
+from tests.support.clients.producing import produce
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
@@ -38,19 +39,10 @@ LOGINS = {
 }
 
 
-def produce(bootstrap: str, first: int, count: int, **more: str) -> list[int]:
-    """Numbers that were acknowledged by all in-sync replicas."""
-    acknowledged: list[int] = []
-    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, **more})
-    for number in range(first, first + count):
-
-        def delivered(error: object, _message: object, number: int = number) -> None:
-            if error is None:
-                acknowledged.append(number)
-
-        producer.produce(TOPIC, str(number).encode(), on_delivery=delivered)
-    assert producer.flush(60) == 0
-    return acknowledged
+def write_numbers(bootstrap: str, numbers: range, **more: str) -> None:
+    """Write the numbers, and require that all in-sync replicas acknowledge each of them."""
+    settings = {"acks": "all", "enable.idempotence": True, **more}
+    produce(bootstrap, TOPIC, map(str, numbers), settings=settings)
 
 
 def consume(bootstrap: str, count: int) -> list[int]:
@@ -80,7 +72,7 @@ def test_nodes_log_in_to_each_other(tmp_path: Path) -> None:
         }
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **login})
         admin.create_topics([NewTopic(TOPIC, 3, 3)])[TOPIC].result(60)  # by a broker that is not the controller, too
-        assert sorted(produce(cluster.bootstrap, 0, EACH, **login)) == list(range(EACH))
+        write_numbers(cluster.bootstrap, range(EACH), **login)
 
         def in_sync() -> bool:
             partitions = admin.list_topics(TOPIC, 60).topics[TOPIC].partitions.values()
@@ -94,7 +86,7 @@ def test_brokers_side_by_side_on_one_machine_serve_one_cluster(tmp_path: Path) -
     with node:
         admin = AdminClient({"bootstrap.servers": node.bootstrap})
         admin.create_topics([NewTopic(TOPIC, 4, 1)])[TOPIC].result(60)
-        assert sorted(produce(node.bootstrap, 0, EACH)) == list(range(EACH))
+        write_numbers(node.bootstrap, range(EACH))
         partitions = admin.list_topics(TOPIC, 60).topics[TOPIC].partitions.values()
         assert {partition.leader for partition in partitions} == {1, 2}
         ports = {id: broker.port for id, broker in admin.list_topics(timeout=60).brokers.items()}

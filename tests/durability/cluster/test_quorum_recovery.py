@@ -8,7 +8,7 @@ import socket
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 
 from moldau.cli.common.errors import Exit
 from moldau.client.admin.quorum import quorum
@@ -20,6 +20,7 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.in_process import run_in_process
+from tests.support.clients.producing import produce
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
@@ -45,14 +46,9 @@ def recover(node: MoldauBroker, *flags: str, expected: int = Exit.OK) -> str:
     return moldau("storage", "recover-quorum", *options_of(node), *flags, expected=expected, env=node.environment())
 
 
-def produce(node: MoldauBroker, values: range, topic: str = TOPIC) -> None:
+def write_numbers(node: MoldauBroker, numbers: range, topic: str = TOPIC) -> None:
     """Write with a new producer id, and require that everything is acknowledged."""
-    errors: list[object] = []
-    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True})
-    for value in values:
-        producer.produce(topic, str(value).encode(), on_delivery=lambda error, _message: errors.append(error))
-    assert producer.flush(60) == 0
-    assert errors == [None] * len(values)
+    produce(node.bootstrap, topic, map(str, numbers), settings={"enable.idempotence": True})
 
 
 def consume(node: MoldauBroker, count: int, topic: str = TOPIC) -> list[int]:
@@ -82,11 +78,11 @@ def kill_all(cluster: Nodes[MoldauBroker]) -> None:
 def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp_path: Path) -> None:
     with Cluster(tmp_path, FAST) as cluster:
         survivor, second, third = cluster.nodes.values()
-        produce(survivor, range(100))
+        write_numbers(survivor, range(100))
         cluster.wait_in_sync(TOPIC)
         assert "is in use" in recover(survivor, "--yes", expected=Exit.ERROR)
         survivor.kill()
-        produce(second, range(5), "unknown")  # the survivor misses a topic, and perhaps a block of producer ids
+        write_numbers(second, range(5), "unknown")  # the survivor misses a topic, and perhaps a block of producer ids
         assert "has a quorum" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
         second.kill()
         third.kill()
@@ -97,7 +93,7 @@ def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp
         recover(survivor, "--yes")
         assert "already the only voter" in recover(survivor, "--yes", expected=Exit.ERROR)
         survivor.start()
-        produce(survivor, range(100, 200))
+        write_numbers(survivor, range(100, 200))
         assert consume(survivor, 200) == list(range(200))
 
         # The old majority returns. It stops, and cannot undo the recovery.
@@ -124,7 +120,7 @@ def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp
         assert "has left" in moldau("cluster", "leave", "3", "--yes", "-b", survivor.bootstrap)
         cluster.wait_in_sync(TOPIC)
         survivor.kill()
-        produce(fourth, range(200, 300))
+        write_numbers(fourth, range(200, 300))
         assert consume(fourth, 300) == list(range(300))
         kill_all(cluster)
 
@@ -146,7 +142,7 @@ def test_a_joined_node_recovers_with_its_stored_settings(tmp_path: Path) -> None
         survivor.join = join = ("--join", first.bootstrap)
         survivor.start()
         wait_until(lambda: voters(first) == [1, 2], "both vote")
-        produce(survivor, range(1), "committed-by-both")
+        write_numbers(survivor, range(1), "committed-by-both")
         kill_all(cluster)
         survivor.join = ()
         recover(survivor, "--yes")
@@ -188,7 +184,7 @@ def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_broke
     with separate_roles(tmp_path) as cluster:
         survivor, second, third, running, stopped = cluster.nodes.values()
         survivor.kill()
-        produce(running, range(100))  # the survivor knows neither the topic nor the producer id
+        write_numbers(running, range(100))  # the survivor knows neither the topic nor the producer id
         Nodes({4: running, 5: stopped}).wait_in_sync(TOPIC)
         second.kill()
         third.kill()
@@ -198,7 +194,7 @@ def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_broke
         recover(survivor, "--yes", "--metadata-from", str(stopped.data_dir))
         survivor.start()
         stopped.start()
-        produce(running, range(100, 200))
+        write_numbers(running, range(100, 200))
         assert consume(running, 200) == list(range(200))
         assert voters(running) == [1]
         kill_all(cluster)
@@ -207,9 +203,9 @@ def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_broke
 def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_path: Path) -> None:
     with separate_roles(tmp_path) as cluster:
         survivor, second, third, ahead, other = cluster.nodes.values()
-        produce(ahead, range(1), "committed-before")
+        write_numbers(ahead, range(1), "committed-before")
         survivor.kill()
-        produce(ahead, range(5), "unknown")
+        write_numbers(ahead, range(5), "unknown")
         for node in (second, third, other):
             node.kill()
         os.kill(ahead.pid, signal.SIGSTOP)

@@ -10,10 +10,11 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.support.apps.connect_cluster import committed_records
-from tests.support.apps.shop_processes import BROKER, produce
+from tests.support.apps.shop_processes import BROKER
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import MOLDAU
+from tests.support.clients.producing import produce
 from tests.support.waiting import wait_until
 
 SCRIPT = """

@@ -12,16 +12,17 @@ import shutil
 import statistics
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams.columnar.records import columns
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -69,20 +70,19 @@ app.run(http="")
 """
 
 
-def produce(bootstrap: str, keys: int) -> list[int]:
-    """Returns the last number in each partition."""
-    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 100, "compression.type": "lz4"})
-    numbers = [0] * PARTITIONS
-    for at in range(keys):
-        number = numbers[at % PARTITIONS] = at * 7919 % keys  # not in the order of the keys
-        while True:
-            try:
-                producer.produce("amounts", b"%d" % number, b"user-%010d" % number, at % PARTITIONS)
-                break
-            except BufferError:
-                producer.poll(0.1)
-    assert producer.flush(60) == 0
-    return numbers
+def write_amounts(bootstrap: str, keys: int) -> list[int]:
+    """Write one amount for each key. Return the last number in each partition."""
+    last_numbers = [0] * PARTITIONS
+
+    def amounts() -> Iterator[ProducerRecord]:
+        for at in range(keys):
+            number = at * 7919 % keys  # not in the order of the keys
+            partition = at % PARTITIONS
+            last_numbers[partition] = number
+            yield ProducerRecord(b"%d" % number, key=b"user-%010d" % number, partition=partition)
+
+    produce(bootstrap, "amounts", amounts(), settings={"linger.ms": 100, "compression.type": "lz4"})
+    return last_numbers
 
 
 def run(arguments: list[str], log: Path, keys: int, last: list[int]) -> dict[str, float]:
@@ -154,7 +154,7 @@ def test_memory_stays_within_the_budget(kind: str, share: float, tmp_path: Path,
     )
     with chosen(tmp_path / "broker", {}) as broker:
         make_topic(broker.bootstrap, "amounts", PARTITIONS)
-        last = produce(broker.bootstrap, keys)
+        last = write_amounts(broker.bootstrap, keys)
         for phase in ("load", "snapshot", "changelog"):
             if phase == "changelog":
                 shutil.rmtree(state)

@@ -6,10 +6,11 @@ import json
 import subprocess
 import sys
 import time
+from itertools import chain
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
@@ -17,6 +18,7 @@ from moldau.streams.columnar.records import columns
 from tests.conftest import Result
 from tests.durability.layers.test_streams_memory import OVERHEAD_MB, SMALLEST_BUDGET_MB
 from tests.support.brokers.broker_under_test import chosen
+from tests.support.clients.producing import produce
 from tests.support.scale import amount, only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
@@ -43,16 +45,12 @@ print(json.dumps({"peak_mb": round(peak_kib * 1024 / 1e6), "cpu_s": round(time.p
 """
 
 
-def produce(bootstrap: str, keys: int) -> None:
+def write_page_views(bootstrap: str, keys: int) -> None:
     """One record for each key, and then one that ends their window."""
-    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 100, "compression.type": "lz4"})
     start_ms = int(time.time() * 1000) - 600_000
-    for number in range(keys):
-        producer.produce("views", b'{"user":"user-%010d","at":%d}' % (number * 7919 % keys, start_ms))
-        if number % 50_000 == 0:
-            producer.flush(60)
-    producer.produce("views", b'{"user":"last","at":%d}' % (start_ms + 300_000))
-    assert producer.flush(60) == 0
+    views = (b'{"user":"user-%010d","at":%d}' % (number * 7919 % keys, start_ms) for number in range(keys))
+    last = b'{"user":"last","at":%d}' % (start_ms + 300_000)
+    produce(bootstrap, "views", chain(views, [last]), settings={"linger.ms": 100, "compression.type": "lz4"})
 
 
 def result_keys(bootstrap: str) -> list[bytes | None]:
@@ -82,7 +80,7 @@ def test_a_large_window_closes_within_the_budget(engine: str, tmp_path: Path, re
     with chosen(tmp_path / "broker", {}) as broker:
         for topic in ("views", "counts"):
             make_topic(broker.bootstrap, topic, 1)
-        produce(broker.bootstrap, keys)
+        write_page_views(broker.bootstrap, keys)
         arguments = [broker.bootstrap, str(tmp_path / "state"), str(SMALLEST_BUDGET_MB * 10**6), engine]
         output = subprocess.check_output([sys.executable, "-c", PROGRAM, *arguments], text=True)
         written = result_keys(broker.bootstrap)

@@ -285,17 +285,17 @@ def move_by_kafkas_tool(cluster: Mixed, plan: Path) -> None:
     make_topic(cluster.bootstrap, MOVED, replicas=[[OTHER]])
     producer = Producer({**cluster.login("alice"), "enable.idempotence": True})
 
-    def produce() -> None:
+    def write_parcels() -> None:
         for _ in range(EACH):
             producer.produce(MOVED, b"parcel")
         assert producer.flush(PATIENCE_S) == 0
 
-    produce()
+    write_parcels()
     plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": MOVED, "partition": 0, "replicas": [THIRD]}]}))
     move = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
     arguments = ("--bootstrap-server", cluster.bootstrap, "--reassignment-json-file", str(plan))
     run_tool(move, *arguments, "--execute", "--throttle", "10000000")
-    produce()
+    write_parcels()
     wait_until(lambda: cluster.partition(MOVED).replica_nodes == [THIRD], "it has moved")
     wait_until(lambda: "is completed" in run_tool(move, *arguments, "--verify"), "the tool knows that")
     wait_until(lambda: cluster.end_offset(MOVED) == 2 * EACH, "all records are there")

@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from confluent_kafka import Producer
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
@@ -35,6 +34,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.interop.conftest import NewTopic
 from tests.support.brokers.ports import refusing_port
 from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.producing import produce
 from tests.support.registry.registry_process import RegistryProcess
 from tests.support.waiting import wait_until
 
@@ -137,13 +137,6 @@ def read_by_confluent(client: SchemaRegistryClient, url: str, form: str, topic: 
     return uuid.UUID(found["id"]), datetime.fromisoformat(found["at"]), Decimal(found["price"]), found["count"]
 
 
-def produce(broker: BrokerProcess, topic: str, *values: bytes | None) -> None:
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    for value in values:
-        producer.produce(topic, value)
-    assert producer.flush(30) == 0
-
-
 def read(broker: BrokerProcess, topic: str, count: int) -> list[Any]:
     records: list[Any] = []
     with BulkReader(Connection.build(broker.bootstrap, "")) as reader:
@@ -199,7 +192,9 @@ def test_programs_read_and_write_each_format_across_schema_changes(
 
     for number, kind in enumerate((Order, Purchase), 1):
         for form, (source, _) in topics.items():
-            produce(broker, source, *(written_by_confluent(client, form, source, new=new) for new in (False, True)))
+            produce(
+                broker.bootstrap, source, [written_by_confluent(client, form, source, new=new) for new in (False, True)]
+            )
         with running(program(kind), broker, registry.url):
             outputs = {form: read(broker, target, 2 * number) for form, (_, target) in topics.items()}
 
@@ -233,12 +228,12 @@ def test_an_outage_delays_records_and_breaks_none(
     orders = app.stream(source, value=Purchase, format="avro", errors="skip")
     orders.map(lambda order: order.note, value=str).to(target)
     with running(app, broker, registry.url, **{"http.read.timeout.ms": "200"}) as worker:
-        produce(broker, source, old)
+        produce(broker.bootstrap, source, [old])
         read(broker, target, 1)
         member = worker.member
         os.kill(registry.pid, signal.SIGSTOP)
         try:
-            produce(broker, source, old, new, old)
+            produce(broker.bootstrap, source, [old, new, old])
             wait_until(lambda: "retrying" in caplog.text, "a failed request")
             wait_until(lambda: "waits for the schema registry" in str(worker.problem), "the status")
         finally:
@@ -248,7 +243,7 @@ def test_an_outage_delays_records_and_breaks_none(
         assert (worker.member, +worker.engine.dropped, worker.problem) == (member, {}, None)
 
     # A program that waits stops when it is asked to, and one that runs once gives up. Neither commits the record.
-    produce(broker, source, new)
+    produce(broker.bootstrap, source, [new])
     with refusing_port() as port:
         caplog.clear()
         with running(app, broker, f"http://127.0.0.1:{port}"):

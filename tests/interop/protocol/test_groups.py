@@ -9,18 +9,17 @@ import pytest
 
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import MEMBERS, SESSION_TIMEOUT_MS, Member, shared_out
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.waiting import wait_until
 
 PARTITIONS = 6
 
 
-def produce(broker: BrokerProcess, topic: str, first: int, count: int) -> set[bytes]:
+def write_values(broker: BrokerProcess, topic: str, *, first: int, count: int) -> set[bytes]:
     """`count` values, dealt out over the partitions."""
-    producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 5})
     values = [b"value %d" % number for number in range(first, first + count)]
-    for number, value in enumerate(values):
-        producer.produce(topic, value, partition=number % PARTITIONS)
-    assert producer.flush(30) == 0
+    records = [ProducerRecord(value, partition=number % PARTITIONS) for number, value in enumerate(values)]
+    produce(broker.bootstrap, topic, records, settings={"linger.ms": 5})
     return set(values)
 
 
@@ -37,13 +36,13 @@ def test_members_that_come_and_go_read_each_record_once(kind: type[Member], brok
         for size in (1, 2, 3):
             everyone.append(kind(broker.bootstrap, group, topic).start())
             wait_until(lambda: shared_out(everyone, PARTITIONS), f"{size} members share the topic")
-        sent = produce(broker, topic, 0, 300)
+        sent = write_values(broker, topic, first=0, count=300)
         wait_until(lambda: seen_by(everyone) == sent, "all records seen by three members")
         gone = everyone[0]
         gone.stop()
         left = everyone[1:]
         wait_until(lambda: shared_out(left, PARTITIONS), "two members take over")
-        sent |= produce(broker, topic, 300, 300)
+        sent |= write_values(broker, topic, first=300, count=300)
         wait_until(lambda: seen_by(everyone) == sent, "the rest seen by two members")
     finally:
         for member in everyone:
@@ -71,7 +70,7 @@ def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobo
         returns.stop()
         again = kind(broker.bootstrap, group, topic, "returns").start()
         wait_until(lambda: again is not None and again.owned == owned, "the same instance owns the same partitions")
-        sent = produce(broker, topic, 0, 60)
+        sent = write_values(broker, topic, first=0, count=60)
         wait_until(lambda: seen_by([stays, again]) == sent, "all records seen")
         assert stays.assignments == assignments
     finally:
@@ -115,10 +114,10 @@ def test_a_group_goes_on_from_its_committed_offsets(broker: BrokerProcess, new_t
     topic = new_topic(PARTITIONS)
     group = f"group-{uuid.uuid4().hex[:8]}"
     first = MEMBERS[0](broker.bootstrap, group, topic).start()
-    sent = produce(broker, topic, 0, 120)
+    sent = write_values(broker, topic, first=0, count=120)
     wait_until(lambda: seen_by([first]) == sent, "all seen")
     first.stop()
-    more = produce(broker, topic, 120, 120)
+    more = write_values(broker, topic, first=120, count=120)
     second = MEMBERS[2](broker.bootstrap, group, topic).start()
     try:
         wait_until(lambda: seen_by([second]) >= more, "the new ones seen by another client of the group")

@@ -12,6 +12,7 @@ from tests.support import peer, requirements
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.clients.group_members import AiokafkaMember
 from tests.support.clients.libraries import CODECS
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -34,8 +35,12 @@ def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with chosen(tmp_path_factory.mktemp("dumped"), SNAPSHOTS) as broker:
         make_topic(broker.bootstrap, "dumped", 2, {"segment.bytes": "1048576", "index.interval.bytes": "4096"})
         for codec in CODECS:
-            produce(broker.bootstrap, {"compression.type": codec, "batch.num.messages": 60}, VALUES, 0)
-        produce(broker.bootstrap, {"enable.idempotence": True}, [b"%d" % number for number in range(2_000)], 1)
+            write_keyed_records(
+                broker.bootstrap, {"compression.type": codec, "batch.num.messages": 60}, VALUES, partition=0
+            )
+        write_keyed_records(
+            broker.bootstrap, {"enable.idempotence": True}, [b"%d" % number for number in range(2_000)], partition=1
+        )
         member = AiokafkaMember(broker.bootstrap, "dumpers", "dumped").start()
         wait_until(lambda: len(member.seen) == len(CODECS) * len(VALUES) + 2_000, "the group has read all")
         member.stop()
@@ -57,12 +62,12 @@ def read_as_kip_848_member(bootstrap: str) -> None:
     consumer.close()
 
 
-def produce(bootstrap: str, settings: dict[str, object], values: list[bytes], partition: int) -> None:
-    producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, **settings})
-    for number, value in enumerate(values):
-        producer.produce("dumped", value, key=b"k%d" % (number % 7), partition=partition, headers=[("h", b"1")])
-        producer.poll(0)
-    assert producer.flush(30) == 0
+def write_keyed_records(bootstrap: str, settings: dict[str, object], values: list[bytes], partition: int) -> None:
+    records = [
+        ProducerRecord(value, key=b"k%d" % (number % 7), partition=partition, headers=[("h", b"1")])
+        for number, value in enumerate(values)
+    ]
+    produce(bootstrap, "dumped", records, settings=settings)
 
 
 def dump(*arguments: str) -> str:

@@ -27,6 +27,7 @@ from moldau.security.acl import ANY_HOST, AclBinding, AclOperation, AclPermissio
 from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.peer import ApacheKafka
 from tests.support.security.sasl_listener import add_sasl
 from tests.support.security.sasl_logins import SHA256, by_scram, by_token
@@ -58,14 +59,13 @@ SEEN = "plain"  # the topic that guests may know of
 Records = list[tuple[int, int, bytes | None, bytes | None]]
 
 
-def produce(broker: BrokerProcess, topic: str, count: int, tag: str) -> None:
-    producer = confluent_kafka.Producer(
-        {"bootstrap.servers": broker.bootstrap, "enable.idempotence": True, "batch.num.messages": 50, "log_level": 0}
+def write_tagged_records(broker: BrokerProcess, topic: str, count: int, tag: str) -> None:
+    records = (
+        ProducerRecord(f"{tag} {n} ".encode() + b"x" * 900, key=str(n % 10), partition=n % PARTITIONS)
+        for n in range(count)
     )
-    for n in range(count):
-        producer.produce(topic, f"{tag} {n} ".encode() + b"x" * 900, key=str(n % 10), partition=n % PARTITIONS)
-        producer.poll(0)
-    assert producer.flush(PATIENCE_S) == 0
+    settings = {"enable.idempotence": True, "batch.num.messages": 50, "log_level": 0}
+    produce(broker.bootstrap, topic, records, settings=settings, timeout_s=PATIENCE_S)
 
 
 def records(broker: BrokerProcess, topic: str) -> Records:
@@ -256,7 +256,7 @@ def test_a_data_directory_moves_between_kafka_and_moldau(tmp_path: Path, end: st
         kafka.start()
         for name, configs in topics.items():
             make_topic(kafka.bootstrap, name, PARTITIONS, configs)
-            produce(kafka, name, 4_500 if name == "plain" else 300, "kafka")
+            write_tagged_records(kafka, name, 4_500 if name == "plain" else 300, "kafka")
         consume(kafka, "plain", "classic", 2_000)
         consume(kafka, "plain", "modern", 500, **{"group.protocol": "consumer"})
         make_many(kafka, "extra")
@@ -275,10 +275,10 @@ def test_a_data_directory_moves_between_kafka_and_moldau(tmp_path: Path, end: st
         assert {group: committed(moldau, "plain", group) for group in marks} == marks
         consume(moldau, "plain", "classic", 500)
         consume(moldau, "plain", "modern", 500)
-        produce(moldau, "plain", 1_500, "moldau")
-        produce(moldau, "compacted", 300, "moldau")
+        write_tagged_records(moldau, "plain", 1_500, "moldau")
+        write_tagged_records(moldau, "compacted", 300, "moldau")
         make_topic(moldau.bootstrap, "ours", PARTITIONS)
-        produce(moldau, "ours", 300, "moldau")
+        write_tagged_records(moldau, "ours", 300, "moldau")
         consume(moldau, "ours", "our-group", 200)
         make_many(moldau, "more")
         delete_topic(moldau.bootstrap, "extra-1")
@@ -297,9 +297,9 @@ def test_a_data_directory_moves_between_kafka_and_moldau(tmp_path: Path, end: st
         assert {group: committed(kafka, "plain", group) for group in marks} == marks
         assert committed(kafka, "ours", "our-group") == ours
         consume(kafka, "ours", "our-group", 100)
-        produce(kafka, "ours", 300, "kafka")
+        write_tagged_records(kafka, "ours", 300, "kafka")
         assert topic_names(kafka) == expected
-        produce(kafka, "plain", 300, "kafka")
+        write_tagged_records(kafka, "plain", 300, "kafka")
         assert ended.items() <= epoch_ends(kafka, "plain").items()
         ended = epoch_ends(kafka, "plain")
         left = {name: records(kafka, name) for name in left}

@@ -217,7 +217,7 @@ def test_it_leaves_later_records_of_a_stream_and_its_table_for_the_next_run(
     read = BulkReader.read
     pages = list[str]()
 
-    def produce() -> None:
+    def write_page_and_view() -> None:
         pages.append(page := f"page-{len(pages)}")
         for topic in "pages", "views":
             producer.produce(topic, f'{{"page": "{page}"}}', page)
@@ -226,7 +226,7 @@ def test_it_leaves_later_records_of_a_stream_and_its_table_for_the_next_run(
     def live(reader: BulkReader, timeout_s: float) -> list[FetchedPartition]:
         if ("views", 0) in reader.positions:
             assert len(pages) < 500, "the run does not end"
-            produce()
+            write_page_and_view()
         return read(reader, timeout_s)
 
     monkeypatch.setattr(BulkReader, "read", live)
@@ -235,7 +235,7 @@ def test_it_leaves_later_records_of_a_stream_and_its_table_for_the_next_run(
         for topic in "pages", "views", "joined":
             make_topic(connection.bootstrap, topic, 1)
         producer = Producer({"bootstrap.servers": connection.bootstrap})
-        produce()
+        write_page_and_view()
         joined = 0
         for _ in range(2):
             available = len(pages)

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
 
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
@@ -21,6 +20,7 @@ from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_process import ask
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.ports import free_port
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -51,15 +51,12 @@ def address(tmp_path: Path) -> Iterator[str]:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "lines", 4)
         make_topic(address, "counts", 1)
-        produce(address, WORDS)
+        write_lines(address, WORDS)
         yield address
 
 
-def produce(address: str, words: list[str]) -> None:
-    producer = Producer({"bootstrap.servers": address})
-    for number, word in enumerate(words):
-        producer.produce("lines", word, partition=number % 4)
-    assert producer.flush(30) == 0
+def write_lines(address: str, words: list[str]) -> None:
+    produce(address, "lines", [ProducerRecord(word, partition=number % 4) for number, word in enumerate(words)])
 
 
 def arguments(address: str, http: str) -> list[str]:
@@ -88,13 +85,13 @@ def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         try:
             wait_until(lambda: is_shared() and counts() == [4] * 8)
-            produce(address, WORDS)
+            write_lines(address, WORDS)
             wait_until(lambda: get("/status")["records_in"].get("lines") == 80 and counts() == [8] * 8)
             assert get("/status")["steps"][0]["watermark"] > 0
             os.kill(killed := last_child(tmp_path), signal.SIGKILL)
-            produce(address, WORDS)
+            write_lines(address, WORDS)
             wait_until(lambda: last_child(tmp_path) != killed and is_shared() and counts() == [12] * 8)
-            produce(address, ["bad"] * 4)
+            write_lines(address, ["bad"] * 4)
             assert "a bad word" in process.communicate(timeout=60)[1]
             assert process.returncode == 1
         finally:

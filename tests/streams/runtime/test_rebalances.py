@@ -10,7 +10,6 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -29,6 +28,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.peer import ApacheKafka
 from tests.support.scale import only_in_prove, proving
 from tests.support.waiting import wait_until
@@ -94,11 +94,9 @@ def running(connection: Connection, **options: bool) -> Iterator[Running]:
         thread.join(60)
 
 
-def produce(address: str) -> None:
-    producer = Producer({"bootstrap.servers": address})
-    for number in range(100):
-        producer.produce("words", f"w{number % 20}", f"w{number % 20}")
-    assert producer.flush(30) == 0
+def write_words(address: str) -> None:
+    words = [f"w{number % 20}" for number in range(100)]
+    produce(address, "words", [ProducerRecord(word, key=word) for word in words])
 
 
 @pytest.mark.slow
@@ -112,7 +110,7 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
         connection = Connection.build(address, "", overrides=QUICK | {STRATEGY: strategy})
         make_topic(address, "words", 4)
         with running(connection) as first:
-            produce(address)
+            write_words(address)
             wait_until(lambda: first.total == 100)
             session = first.worker.session
             before = first.tasks
@@ -129,9 +127,9 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
                     TransactionalWriter.send_offsets(session.writer, positions, group)
 
                 monkeypatch.setattr(session.writer, "send_offsets", send_offsets)
-                produce(address)
+                write_words(address)
                 wait_until(lambda: first.total + second.total == 200 or first.failures)
-            produce(address)
+            write_words(address)
             wait_until(lambda: len(first.tasks) == 8 and first.total == 300)
             assert (stale, first.failures, second.failures) == ([], [], [])
             assert first.worker.session is session
@@ -147,7 +145,7 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
         connection = Connection.build(address, "", overrides=QUICK | {"moldau.consistent": "true"})
         make_topic(address, "words", 4)
         with running(connection) as first, ExitStack() as stack:
-            produce(address)
+            write_words(address)
             wait_until(lambda: first.total == 100)
             second = stack.enter_context(running(connection))
 
@@ -162,7 +160,7 @@ def test_a_consistent_program_runs_in_one_process_and_another_takes_over(
             monkeypatch.setattr(second.worker.session, "work_for_an_interval", early_work)
             monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
             first.stopping.request()
-            produce(address)
+            write_words(address)
             wait_until(lambda: second.total == 200)
         early_work.assert_not_called()
         assert first.failures == second.failures == []
@@ -196,7 +194,7 @@ def test_a_consistent_process_waits_outside_the_group_of_a_default_one(tmp_path:
         connection = Connection.build(address, "", overrides=QUICK)
         make_topic(address, "words", 4)
         with running(connection) as first:
-            produce(address)
+            write_words(address)
             wait_until(lambda: first.total == 100)
             rebalances = first.worker.engine.clock.rebalances
             with running(connection.with_settings({"moldau.consistent": "true"})) as second:
@@ -248,7 +246,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
-        produce(address)
+        write_words(address)
         with running(Connection.build(address, "")):
             wait_until(lambda: sent)
     assert sent[0] == {"words", "test-counts-repartition"}
@@ -262,11 +260,11 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
         connection = Connection.build(address, "")
         make_topic(address, "words", 2)
         with running(connection, by_key=by_key) as program:
-            produce(address)
+            write_words(address)
             wait_until(lambda: program.total == 100)
             Admin(connection).add_partitions("words", 3, validate_only=False)
             wait_until_served(address, "words", 3)
-            produce(address)
+            write_words(address)
             wait_until(lambda: program.failures or program.total == 200)
             if by_key:
                 assert isinstance(program.failures[0], KeysMoved)
@@ -309,7 +307,7 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
         for size in (1, 2, 3) if proving() else (1, 2):
             before = [each.tasks for each in programs]
             programs.append(stack.enter_context(running(connection, joins=True)))
-            produce(broker.bootstrap)
+            write_words(broker.bootstrap)
             wait_until(lambda: sum(len(each.tasks) for each in programs) == 4 * 6 + 2 and programs[-1].tasks)
             wait_until(lambda: sum(each.total for each in programs) == 100 * len(programs))
             for program in programs:
@@ -349,14 +347,14 @@ def test_a_process_waits_for_those_that_divide_the_tasks_differently(
         thread = threading.Thread(target=worker.run)
         thread.start()
         try:
-            produce(address)
+            write_words(address)
             wait_until(lambda: worker.session and worker.session.fed["words"] == 100)
             with running(Connection.build(address, "", overrides=QUICK), keep_state=is_stateless) as new:
                 wait_until(lambda: (problem := new.worker.problem) and message in problem.message)
                 assert not new.tasks
                 stopping.request()
                 thread.join(60)
-                produce(address)
+                write_words(address)
                 wait_until(lambda: new.total == (100 if is_stateless else 200) and new.worker.problem is None)
         finally:
             stopping.request()

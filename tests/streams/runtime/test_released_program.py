@@ -12,6 +12,8 @@ import os
 import shutil
 from datetime import timedelta
 from decimal import Decimal
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 
 import msgspec
@@ -21,6 +23,7 @@ from moldau import sql, streams
 from moldau.client.config import Connection
 from tests.streams.brokers import small_broker
 from tests.support.apps.connect_cluster import committed_records, committed_values
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 
 pytestmark = pytest.mark.essential
@@ -110,11 +113,11 @@ AFTER = [
 ]
 
 
-def produce(connection, records):
-    producer = connection.producer({"partitioner": "murmur2_random"})
-    for topic, key, value in records:
-        producer.produce(topic, msgspec.json.encode(value), key)
-    assert producer.flush(60) == 0
+def write_input(connection, rows):
+    """Write rows of topic, key and value, in their order."""
+    for topic, run in groupby(rows, key=itemgetter(0)):
+        records = [ProducerRecord(msgspec.json.encode(value), key=key) for _, key, value in run]
+        produce(connection, topic, records, settings={"partitioner": "murmur2_random"})
 
 
 def latest_rows(connection, topic):
@@ -131,7 +134,7 @@ def test_a_program_of_0_5_continues(tmp_path, monkeypatch, has_snapshots):
     monkeypatch.setenv("EXCHANGE_RATE", "3")  # it was 2, and the desk must leave its old shop at that rate
     with small_broker(tmp_path / "data", KEEP_OFFSETS) as broker:
         connection = Connection.build(f"{broker.host}:{broker.port}", "")
-        produce(connection, AFTER)
+        write_input(connection, AFTER)
         program(connection.bootstrap, tmp_path).run(http="", once=True)
         assert latest_rows(connection, "revenue") == {
             "east": ("east", 3.75, 2),

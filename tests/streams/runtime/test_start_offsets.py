@@ -20,6 +20,7 @@ from moldau.streams.runtime.start_position import start_timestamp
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.wire.topic_admin import make_topic
 
 NOW_MS = 1_000_000_000
@@ -32,13 +33,12 @@ class Cluster:
 
     def create(self, topic: str, *timestamps: int) -> None:
         make_topic(self.connection.bootstrap, topic, 1)
-        self.produce(topic, *timestamps)
+        self.write_at(topic, *timestamps)
 
-    def produce(self, topic: str, *timestamps: int, partition: int = 0) -> None:
-        producer = self.connection.producer({})
-        for timestamp in timestamps:
-            producer.produce(topic, "{}", str(timestamp), partition, timestamp=timestamp)
-        assert producer.flush(30) == 0
+    def write_at(self, topic: str, *timestamps: int, partition: int = 0) -> None:
+        """Write one record for each timestamp, which is also its key."""
+        records = [ProducerRecord("{}", key=str(at), partition=partition, timestamp=at) for at in timestamps]
+        produce(self.connection, topic, records)
 
     def run_once(self, app: App) -> dict[str, int]:
         worker = StreamWorker(app.plan(), self.connection, ShutdownFlag(), once=True)
@@ -112,9 +112,9 @@ def test_latest_skips_nothing_of_tables_restarts_and_new_partitions(cluster: Clu
         cluster.create(topic, 1, 2)
     FirstStart(app.plan(), cluster.connection, "latest").commit(cluster.admin)  # and then the process is killed
     cluster.admin.add_partitions("in", 2, validate_only=False)
-    cluster.produce("in", 3)
-    cluster.produce("in", 4, partition=1)
-    cluster.produce("both", 5)
+    cluster.write_at("in", 3)
+    cluster.write_at("in", 4, partition=1)
+    cluster.write_at("both", 5)
     written = cluster.run_once(app)
     assert (written["out"], written["rows"]) == (3, 3)
     assert stored_start_offsets(cluster.admin, "test") == {("in", 0): 2, ("both", 0): 2}

@@ -37,7 +37,7 @@ def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
         rows = Producer({**settings, "transactional.id": "rows"})
         rows.init_transactions(30)
 
-        def produce(version):
+        def write_users_and_views(version):
             rows.begin_transaction()  # its marker is the last offset of a table's partition
             for number in range(6):
                 for topic in ("users", "everyone"):
@@ -62,12 +62,12 @@ def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
         tables = [(topic, partition) for topic in ("users", "everyone") for partition in range(3)]
         with BulkReader(connection) as reader, BulkReader(connection) as output:
             output.seek({("joined", 0): 0})
-            produce(1)
-            produce(2)
+            write_users_and_views(1)
+            write_users_and_views(2)
             with working(connection, program), working(connection, program):
                 assert joined(12) == [(1, 1, 1)] * 6 + [(2, 2, 2)] * 6
                 for version in (3, 4, 5):
-                    produce(version)
+                    write_users_and_views(version)
                     assert joined(6) == [(version,) * 3] * 6
 
 

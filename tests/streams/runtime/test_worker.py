@@ -38,6 +38,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.streams.brokers import small_broker
 from tests.support.brokers.ports import refusing_port
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.scale import prove_after_first
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
@@ -86,15 +87,12 @@ def working(connection: Connection, build: Callable[[], App] = program) -> Itera
     assert failures == []
 
 
-def produce(address: str, first: int) -> None:
+def write_words(address: str, first: int) -> None:
     """Records, and in each partition a last one that closes their windows."""
-    producer = Producer({"bootstrap.servers": address})
     begin = BEGIN + first * 4 * HOUR_MS
-    for number in range(RECORDS):
-        producer.produce("words", f"w{number % 5}", str(number), timestamp=begin + number)
-    for partition in range(PARTITIONS):
-        producer.produce("words", "last", partition=partition, timestamp=begin + 2 * HOUR_MS)
-    assert producer.flush(30) == 0
+    words = [ProducerRecord(f"w{number % 5}", key=str(number), timestamp=begin + number) for number in range(RECORDS)]
+    closing = [ProducerRecord("last", partition=index, timestamp=begin + 2 * HOUR_MS) for index in range(PARTITIONS)]
+    produce(address, "words", words + closing)
 
 
 class Results:
@@ -139,11 +137,11 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
         make_topic(address, "words", PARTITIONS)
         make_topic(address, "counts", 1)
         results = Results(connection)
-        produce(address, 0)
+        write_words(address, first=0)
         with working(connection):
             results.until(lambda total: total >= RECORDS)
             answer.set()  # the first session's call goes on when the next one has committed
-            produce(address, 1)
+            write_words(address, first=1)
             results.until(lambda total: total >= 2 * RECORDS)
         results.reader.close()
     assert next(stuck, None) is None

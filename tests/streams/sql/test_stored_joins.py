@@ -11,11 +11,11 @@ from moldau.streams import App, TestDriver
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.sql import program
 from tests.support.apps.connect_cluster import committed_records
-from tests.support.apps.shop_processes import produce
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import clean_environment
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.wire.topic_admin import make_topics
 
 TABLES = """
@@ -72,8 +72,8 @@ def test_a_view_of_version_0_4_keeps_its_cross_product_until_everything_is_rebui
     with InProcessBroker(tmp_path / "data", SMALL_INTERNAL_TOPICS) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topics(connection.bootstrap, ["items", "shops", "sales"])
-        produce(connection, "items", ["{}"], key="lamp")
-        produce(connection, "shops", ["{}"], key="east")
+        produce(connection, "items", [ProducerRecord("{}", key="lamp")])
+        produce(connection, "shops", [ProducerRecord("{}", key="east")])
         assert sell("", PYTHONPATH=str(source_of("02a73a0ec", tmp_path))) == (1, False)
         for count, (flags, is_kept) in enumerate(starts, 2):
             assert sell(flags) == (count, is_kept)

@@ -12,6 +12,7 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.waiting import wait_until
 
 QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
@@ -67,9 +68,7 @@ class ConnectRig:
         return task
 
     def produce(self, value: bytes, headers: Any = None) -> None:
-        producer = self.connection.producer({})
-        producer.produce("lines", value, headers=headers)
-        producer.flush()
+        produce(self.connection, "lines", [ProducerRecord(value, headers=headers)])
 
     def values(self, topic: str = "lines") -> list[bytes | None]:
         with BulkReader(self.connection) as reader:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from moldau.client.config import Connection
 from moldau.client.pipeline.last_report import STATUS_DIR
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.clients.producing import ProducerRecord, produce
 
 START_MS = 1_700_000_040_000  # 2023-11-14 22:14:00 UTC
 HOSTILE = "<img src=x onerror=alert(1)>"
@@ -50,13 +51,6 @@ class ShopProcess:
                 process.terminate()
 
 
-def produce(connection: Connection, topic: str, values: Sequence[str], key: str | None = None) -> None:
-    producer = connection.producer({})
-    for value in values:
-        producer.produce(topic, value, key)
-    assert producer.flush(60) == 0
-
-
 def fill_shop(connection: Connection) -> None:
     """Offset 4 of `orders` is not JSON, 5 has no city, 6 is unmatched, and 7 is late."""
 
@@ -66,6 +60,6 @@ def fill_shop(connection: Connection) -> None:
     cluster = Admin(connection)
     for topic in ("orders", "cities", "totals", "large-orders", "orders-dead"):
         cluster.create_topic(topic, 1, 1, {})
-    produce(connection, "cities", ['{"country": "CZ"}'], key="Prague")
+    produce(connection, "cities", [ProducerRecord('{"country": "CZ"}', key="Prague")])
     first = [order(1, "Prague", 20), order(2, "Prague", 1500), order(3, "Brno", 7), order(4, HOSTILE, 50)]
     produce(connection, "orders", [*first, "{broken", order(5, None, 1), order(70, "Linz", 300), order(6, "Brno", 9)])

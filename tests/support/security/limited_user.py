@@ -14,6 +14,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.security import acl_text
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.producing import produce
 from tests.support.security.sasl_logins import SETTINGS
 
 RULES = {
@@ -39,9 +40,7 @@ class Team:
             Admin(self.admin).create_topic(topic, 1, 1, {})
 
     def produce(self, topic: str, value: bytes) -> None:
-        producer = self.admin.producer({})
-        producer.produce(topic, value)
-        assert producer.flush(60) == 0
+        produce(self.admin, topic, [value])
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.views import task_view
 from moldau.core.base.backoff import Backoff
-from tests.connect.runtime.sink.test_target_outage import produce
+from tests.connect.runtime.sink.test_target_outage import write_numbers
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.web_server import Reply, WebServer
 from tests.support.waiting import wait_until
@@ -64,13 +64,13 @@ def test_a_sink_that_buffers_writes_its_other_topics(rig: ConnectRig, status: in
         return [value for request in server.accepted if request.path == path for value in json.loads(request.body)]
 
     make_topic(rig.connection.bootstrap, "bad", 1)
-    produce(rig, [1, 2], "bad")
-    produce(rig, [1, 2])
+    write_numbers(rig, [1, 2], "bad")
+    write_numbers(rig, [1, 2])
     config = {"name": "out", "connector.class": "HttpSink", "topics": "bad,lines", "retry.backoff.ms": "1"}
     with WebServer(lambda request: Reply(status if request.path == "/bad" else 200)) as server, rig.worker() as worker:
         (task,) = worker.create(config | {"http.api.url": server.url + "/${topic}"}).tasks
         wait_until(lambda: any("topic bad is held back" in error.message for error in task_view(task).errors))
-        produce(rig, [3])
+        write_numbers(rig, [3])
         wait_until(lambda: Admin(rig.connection).committed("connect-out").get(("lines", 0)) == 3)
         assert (task.state, Admin(rig.connection).committed("connect-out").get(("bad", 0), 0)) == (state, 0)
         server.respond = lambda _: Reply()

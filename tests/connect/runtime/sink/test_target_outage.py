@@ -15,6 +15,7 @@ from moldau.connect.runtime.sink import call_watch, sink_task
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.views import task_view
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -89,17 +90,15 @@ def config(**more: str) -> dict[str, str]:
     return {"name": "out", "connector.class": f"{__name__}:Buffering", "topics": "lines", **more}
 
 
-def produce(rig: ConnectRig, numbers: Sequence[int], topic: str = "lines", partitions: int = 1) -> None:
-    producer = rig.connection.producer({})
-    for number in numbers:
-        producer.produce(topic, b"%d" % number, partition=number % partitions)
-    producer.flush()
+def write_numbers(rig: ConnectRig, numbers: Sequence[int], topic: str = "lines", partitions: int = 1) -> None:
+    records = [ProducerRecord(b"%d" % number, partition=number % partitions) for number in numbers]
+    produce(rig.connection, topic, records)
 
 
 def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: Target) -> None:
     """Partitions that were fetched but never read before the pause must lose nothing either."""
     make_topic(rig.connection.bootstrap, "wide", 4)
-    produce(rig, range(40), "wide", 4)
+    write_numbers(rig, range(40), "wide", partitions=4)
     target.away_in = {"put"}
     target.is_due = True
     target.retry_after_s = 0.4
@@ -123,7 +122,7 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
 
 def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, target: Target) -> None:
     make_topic(rig.connection.bootstrap, "wide", 4)
-    produce(rig, range(40), "wide", 4)
+    write_numbers(rig, range(40), "wide", partitions=4)
     target.away_in = {"put"}
     target.is_due = True
     limits = {f"consumer.override.{name}.ms": "6000" for name in ("max.poll.interval", "session.timeout")}
@@ -140,7 +139,7 @@ def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, t
 
 
 def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig, target: Target) -> None:
-    produce(rig, range(5))
+    write_numbers(rig, range(5))
     target.away_in, target.offsets = {"start", "open"}, {TopicPartition("lines", 0): 3}
     target.retry_after_s = 0.3
     with rig.worker() as worker:
@@ -156,7 +155,7 @@ def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig
 
 
 def test_a_stop_during_an_outage_commits_nothing_unwritten(rig: ConnectRig, target: Target) -> None:
-    produce(rig, [1, -2, 3])
+    write_numbers(rig, [1, -2, 3])
     tolerant = config(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"})
     target.away_in = {"flush"}
     target.retry_after_s = 3600
@@ -169,7 +168,7 @@ def test_a_stop_during_an_outage_commits_nothing_unwritten(rig: ConnectRig, targ
 
 
 def test_a_late_rejection_fails_an_intolerant_task(rig: ConnectRig, target: Target) -> None:
-    produce(rig, [1, -2])
+    write_numbers(rig, [1, -2])
     assert rig.once(config()).trace.startswith("lines-0, offset 1: the target rejects it: it is negative")
 
 
@@ -194,7 +193,7 @@ def test_a_call_that_does_not_return_is_reported(
     monkeypatch.setattr(call_watch, "_CHECK_S", 0.05)
     monkeypatch.setattr(target, "reach", reach)
     target.is_due = True
-    produce(rig, [1])
+    write_numbers(rig, [1])
     with rig.worker() as worker:
         (task,) = worker.create(config()).tasks
         try:

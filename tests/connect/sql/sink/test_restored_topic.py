@@ -25,6 +25,7 @@ from tests.connect.sql.conftest import Target
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.scale import only_in_prove, prove_after_first
 from tests.support.waiting import wait_until
 
@@ -58,11 +59,9 @@ class Node:
             "value.converter.schemas.enable": "false",
         }
 
-    def produce(self, *numbers: int, partition: int = 0) -> None:
-        producer = self.connection.producer({})
-        for number in numbers:
-            producer.produce("lines", b'{"n":%d}' % number, partition=partition)
-        producer.flush()
+    def write_numbers(self, *numbers: int, partition: int = 0) -> None:
+        records = [ProducerRecord(b'{"n":%d}' % number, partition=partition) for number in numbers]
+        produce(self.connection, "lines", records)
 
     def run_sink(self) -> BaseException | None:
         return self.rig.once(self.config).failure
@@ -93,11 +92,11 @@ class Node:
         self.admin = Admin(self.connection)
 
     def lose_written_records(self) -> None:
-        self.produce(1, 2)
+        self.write_numbers(1, 2)
         assert self.run_sink() is None
         self.back_up()
-        self.produce(3, 4)
-        self.produce(5, partition=1)
+        self.write_numbers(3, 4)
+        self.write_numbers(5, partition=1)
         assert self.run_sink() is None
         self.restore()
 
@@ -114,8 +113,8 @@ def node(tmp_path: Path, sqlite: Target) -> Iterator[Node]:
 
 def test_other_records_at_its_offsets_stop_a_sink_until_it_is_repaired(node: Node) -> None:
     node.lose_written_records()
-    node.produce(101, 102, 103)
-    node.produce(104, partition=1)
+    node.write_numbers(101, 102, 103)
+    node.write_numbers(104, partition=1)
     failure = node.run_sink()
     assert isinstance(failure, SinkHistoryLost)
     assert "(lines-0 at offset 3, lines-1 at offset 0)" in str(failure)
@@ -137,7 +136,7 @@ def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
     settings = WorkerSettings(QUICK)
     with node.rig.worker() as worker:
         worker.create(node.config)
-        node.produce(1, 2)
+        node.write_numbers(1, 2)
         wait_until(lambda: node.admin.committed("connect-c").get(PLACE) == 2)
         with pytest.raises(offset_admin.OffsetsNotAltered, match=r"has members.*No offset was changed"):
             offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
@@ -148,7 +147,7 @@ def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
 def test_stored_offsets_are_reset_although_the_group_does_not_exist(
     node: Node, sqlite: Target, changes: list[offset_admin.ConnectorOffsetChange] | None
 ) -> None:
-    node.produce(1, 2)
+    node.write_numbers(1, 2)
     assert node.run_sink() is None
     node.admin.delete_group("connect-c")
     settings = WorkerSettings(QUICK)
@@ -159,7 +158,7 @@ def test_stored_offsets_are_reset_although_the_group_does_not_exist(
 def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) -> None:
     node.lose_written_records()
     assert isinstance(node.run_sink(), SinkHistoryLost)
-    node.produce(101, 102, 103)
+    node.write_numbers(101, 102, 103)
     node.admin.delete_records({PLACE: 4})
     assert "lines-0 at offset 3" in str(node.run_sink())
     assert node.rows() == [1, 2, 3, 4, 5]
@@ -170,8 +169,8 @@ def test_a_sink_without_epochs_warns_if_its_last_record_is_removed_and_its_group
 ) -> None:
     node.lose_written_records()
     sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_epoch")
-    node.produce(101, 102, 103)
-    node.produce(104, partition=1)
+    node.write_numbers(101, 102, 103)
+    node.write_numbers(104, partition=1)
     node.admin.delete_records({PLACE: 4, ("lines", 1): 1})
     task = node.rig.once(node.config)
     assert task.failure is None
@@ -189,13 +188,13 @@ def test_a_shorter_log_stops_a_sink_with_offsets_of_an_earlier_release(node: Nod
 
 
 def test_an_offset_without_topic_id_does_not_stop_a_sink_of_a_recreated_topic(node: Node, sqlite: Target) -> None:
-    node.produce(1, 2, 3)
+    node.write_numbers(1, 2, 3)
     assert node.run_sink() is None
     sqlite.sql("UPDATE moldau_connect_offsets SET topic_id = NULL, last_record = NULL")
     node.admin.delete_topic("lines")
     node.admin.create_topic("lines", 2, 1, {})
     wait_until(lambda: not node.admin.committed("connect-c"))
-    node.produce(4)
+    node.write_numbers(4)
     assert node.run_sink() is None
     assert node.rows() == [1, 2, 3, 4]
 
@@ -203,13 +202,13 @@ def test_an_offset_without_topic_id_does_not_stop_a_sink_of_a_recreated_topic(no
 def test_a_sink_that_runs_through_a_restore_does_not_write_the_topic_again(node: Node) -> None:
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
-        node.produce(1, 2)
+        node.write_numbers(1, 2)
         wait_until(lambda: task.records == 2)
         node.back_up()
-        node.produce(3, 4)
+        node.write_numbers(3, 4)
         wait_until(lambda: task.records == 4)
         node.restore()
-        node.produce(101)
+        node.write_numbers(101)
         wait_until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
     assert node.rows() == [1, 2, 3, 4]
 
@@ -220,10 +219,10 @@ def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(
     node.config["consumer.override.session.timeout.ms"] = "60000"
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
-        node.produce(1, 2)
+        node.write_numbers(1, 2)
         wait_until(lambda: task.records == 2)
         node.fork(101, 102, 103)
-        node.produce(3, 4)
+        node.write_numbers(3, 4)
         wait_until(lambda: task.records == 4)
         logged = [record for record in caplog.records if record.name == "moldau.connect"]
         assert (task.restarts, logged) == (0, []), "the broker's restart in `fork` does not disturb it"
@@ -253,13 +252,13 @@ def test_a_lagging_sink_does_not_mix_records_from_before_and_after_a_restore(
     monkeypatch.setattr(SinkTask, "_read", read_when_allowed)
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
-        node.produce(1, 2)
+        node.write_numbers(1, 2)
         wait_until(lambda: task.records == 2)
         node.fork(101, 102, 103)
         may_read.clear()
         try:
             wait_until(lambda: bool(stalled))
-            node.produce(3, 4)
+            node.write_numbers(3, 4)
             wait_until(lambda: has_fetched(4))
             node.restore()
             wait_until(lambda: has_fetched(5))
@@ -288,9 +287,9 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
     assert node.run_sink() is None
     ((last_record,),) = sqlite.sql("SELECT last_record FROM moldau_connect_offsets")
     assert last_record.startswith("0:")
-    node.produce(3)
+    node.write_numbers(3)
     assert node.run_sink() is None
-    node.produce(4)
+    node.write_numbers(4)
     node.admin.delete_records({PLACE: 7})
     assert node.run_sink() is None
     assert node.rows() == [1, 3, 4]
@@ -301,8 +300,8 @@ def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch:
     sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}
     node.config = {**s3_memory.SETTINGS, **sink}
     node.lose_written_records()
-    node.produce(101, 102, 103)
-    node.produce(104, partition=1)
+    node.write_numbers(101, 102, 103)
+    node.write_numbers(104, partition=1)
     for _ in range(2):
         failure = node.run_sink()
         assert isinstance(failure, SinkHistoryLost)
@@ -321,8 +320,8 @@ def test_an_iceberg_sink_stops_too_until_its_offsets_are_set(node: Node, tmp_pat
     with Lake(tmp_path) as lake:
         node.config = {"name": "c", "connector.class": "IcebergSink", "topics": "lines", **lake.settings}
         node.lose_written_records()
-        node.produce(101, 102, 103)
-        node.produce(104, partition=1)
+        node.write_numbers(101, 102, 103)
+        node.write_numbers(104, partition=1)
         for _ in range(2):
             assert isinstance(node.run_sink(), SinkHistoryLost)
         settings = WorkerSettings(QUICK)
@@ -338,19 +337,19 @@ def test_an_s3_sink_stops_if_the_lost_records_were_filtered_out(node: Node, monk
     drop = {"transforms": "late", "transforms.late.type": "Drop", "transforms.late.condition": "n in [3, 4, 5]"}
     node.config = {**s3_memory.SETTINGS, **sink, **drop}
     node.lose_written_records()
-    node.produce(101, 102, 103)
-    node.produce(104, partition=1)
+    node.write_numbers(101, 102, 103)
+    node.write_numbers(104, partition=1)
     assert isinstance(node.run_sink(), SinkHistoryLost)
 
 
 def test_the_offsets_of_a_group_that_is_as_far_are_not_trusted(node: Node, sqlite: Target) -> None:
-    node.produce(1, 2)
+    node.write_numbers(1, 2)
     assert node.run_sink() is None
     sqlite.sql("UPDATE moldau_connect_offsets SET last_epoch = NULL")
     node.broker.stop()
     shutil.rmtree(node.directory / "data" / "lines-0")
     node.restore("data")
-    node.produce(101, 102, 103)
+    node.write_numbers(101, 102, 103)
     assert isinstance(node.run_sink(), SinkHistoryLost)
     with pytest.raises(ConfigError, match="nothing shows where the loss"):
         node.repair()
@@ -361,7 +360,7 @@ def test_the_offsets_of_a_group_that_is_as_far_are_not_trusted(node: Node, sqlit
 
 def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Target) -> None:
     for number in 1, 2:
-        node.produce(number)
+        node.write_numbers(number)
         assert not node.rig.once(node.config).recent_errors
     sqlite.sql("DROP TABLE moldau_connect_offsets")
     [error] = node.rig.once(node.config).recent_errors

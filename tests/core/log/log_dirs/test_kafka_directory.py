@@ -13,6 +13,7 @@ from moldau.core.base.files import OsFiles
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
 from tests.support import requirements
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic
 
@@ -20,14 +21,9 @@ from tests.support.wire.topic_admin import make_topic
 pytestmark = [pytest.mark.external, pytest.mark.prove]
 
 
-def produce(bootstrap: str, count: int) -> None:
-    producer = confluent_kafka.Producer(
-        {"bootstrap.servers": bootstrap, "enable.idempotence": True, "batch.num.messages": 50}
-    )
-    for n in range(count):
-        producer.produce("shared", b"%d " % n + b"x" * 200, partition=n % 2)
-        producer.poll(0)
-    assert producer.flush(30) == 0
+def write_numbered_records(bootstrap: str, count: int) -> None:
+    records = (ProducerRecord(b"%d " % n + b"x" * 200, partition=n % 2) for n in range(count))
+    produce(bootstrap, "shared", records, settings={"enable.idempotence": True, "batch.num.messages": 50})
 
 
 def transactions(bootstrap: str) -> confluent_kafka.Producer:
@@ -75,7 +71,7 @@ def test_a_directory_of_kafkas_is_recovered_and_given_back(tmp_path: Path) -> No
     try:
         kafka.start()
         make_topic(kafka.bootstrap, "shared", 2, {"segment.bytes": "1048576"})
-        produce(kafka.bootstrap, 15_000)
+        write_numbered_records(kafka.bootstrap, 15_000)
         make_topic(kafka.bootstrap, "exactly-once")
         hanging = transactions(kafka.bootstrap)
         kafka.kill()
@@ -95,7 +91,7 @@ def test_a_directory_of_kafkas_is_recovered_and_given_back(tmp_path: Path) -> No
         kafka.start()
         assert committed(kafka.bootstrap) == [0, 1, 2]
         del hanging
-        produce(kafka.bootstrap, 1_000)
+        write_numbered_records(kafka.bootstrap, 1_000)
         kafka.stop()
         directory = opened(kafka.data_dir)
         assert directory.clean

@@ -160,7 +160,7 @@ def bits(told: Any) -> list[int]:
     return [max(0, found[name]) for name in TOPICS]
 
 
-def produce(wire: Wire) -> Any:
+def produce_to_each_topic(wire: Wire) -> Any:
     rows = [TopicProduceData(name, partition_data=[PartitionProduceData(0, build([b"v"]))]) for name in TOPICS]
     answer = wire.call(ProduceRequest(None, -1, 5000, rows), ProduceResponse, 9)
     return sorted((row.name, row.partition_responses[0].error_code) for row in answer.responses)
@@ -226,7 +226,7 @@ def administration(wire: Wire) -> Any:
 
 QUESTIONS: list[Callable[[Wire], Any]] = [
     administration,
-    produce,
+    produce_to_each_topic,
     settings,
     producer_ids,
     cluster,

@@ -35,18 +35,18 @@ from tests.support.wire.connection import Closed, Wire
 
 
 def test_producing_needs_write_access_to_the_topic(me: Wire, stranger: Wire) -> None:
-    def produce(wire: Wire, *names: str, acks: int = -1) -> dict[str, Any]:
+    def produce_to_topics(wire: Wire, *names: str, acks: int = -1) -> dict[str, Any]:
         rows = [TopicProduceData(name, partition_data=[PartitionProduceData(0, build([b"v"]))]) for name in names]
         answer = wire.call(ProduceRequest(None, acks, 1000, rows), ProduceResponse, 12)
         return {row.name: row.partition_responses[0] for row in answer.responses}
 
-    told = produce(stranger, "secret", "open", "nowhere")
+    told = produce_to_topics(stranger, "secret", "open", "nowhere")
     assert {name: row.error_code for name, row in told.items()} == {"secret": 29, "open": 0, "nowhere": 29}
     assert told["secret"].base_offset == -1
-    assert produce(stranger, "secret")["secret"].error_code == TOPIC_DENIED
-    assert produce(me, "secret")["secret"].error_code == 0
+    assert produce_to_topics(stranger, "secret")["secret"].error_code == TOPIC_DENIED
+    assert produce_to_topics(me, "secret")["secret"].error_code == 0
     with pytest.raises(Closed):
-        produce(stranger, "secret", acks=0)
+        produce_to_topics(stranger, "secret", acks=0)
 
 
 def test_a_right_that_was_used_and_is_taken_away_is_gone_at_once(me: Wire, stranger: Wire) -> None:

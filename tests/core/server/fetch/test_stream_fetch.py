@@ -57,7 +57,9 @@ def create(wire: Wire, name: str, condition: str = "key-version") -> None:
     assert wire.call(CreateTopicsRequest([topic], 30_000), CreateTopicsResponse, 7).topics[0].error_code == 0
 
 
-def produce(topic: str, stream: str, expected: int, count: int = 1, size: int = 2, id: str = "") -> ProduceRequest:
+def append_request(
+    topic: str, stream: str, expected: int, count: int = 1, size: int = 2, id: str = ""
+) -> ProduceRequest:
     batch = encode_events([(stream, expected, [("t", b"x" * size, b"")] * count)], id, 1000)
     return ProduceRequest(None, -1, 30_000, [TopicProduceData(topic, partition_data=[PartitionProduceData(0, batch)])])
 
@@ -120,7 +122,7 @@ def test_extreme_queries_are_answered(broker: InProcessBroker) -> None:
     numbers = [0, 1, 2, (1 << 63) - 1]
     with broker.connect() as wire:
         create(wire, "extreme")
-        append(wire, produce("extreme", "a", 0, 3))
+        append(wire, append_request("extreme", "a", expected=0, count=3))
         for _ in range(100):
             key = random.choice([b"a", b"", b"\xff" * 5000])
             id = random.choice([b"", b"\xff" * 300])
@@ -136,9 +138,9 @@ def test_extreme_queries_are_answered(broker: InProcessBroker) -> None:
 def test_work_and_bytes_are_bounded(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         create(wire, "bounded")
-        append(wire, *(produce("bounded", "long", version) for version in range(210)))
-        append(wire, *(produce("bounded", "large", version, size=60_000) for version in range(2)))
-        append(wire, produce("bounded", "huge", 0, size=200_000))
+        append(wire, *(append_request("bounded", "long", version) for version in range(210)))
+        append(wire, *(append_request("bounded", "large", version, size=60_000) for version in range(2)))
+        append(wire, append_request("bounded", "huge", 0, size=200_000))
         response = wire.call(fetch("bounded", all_of("long"), all_of("large")), FetchResponse, V)
         assert response.stream_results == [StreamResult(0, 210)]
         assert events(response) == [("long", version) for version in range(1, 201)]
@@ -152,7 +154,7 @@ def test_work_and_bytes_are_bounded(broker: InProcessBroker) -> None:
 def test_uncached_batches_are_read_on_the_pool(broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     with broker.connect() as wire:
         create(wire, "cold")
-        append(wire, *(produce("cold", "ab"[number % 2], number // 2, size=9000) for number in range(6)))
+        append(wire, *(append_request("cold", "ab"[number % 2], number // 2, size=9000) for number in range(6)))
         cached = [False, True]
         monkeypatch.setattr(stream_batches, "is_cached", lambda *_: cached.pop())  # the pool must not ask
         assert events(wire.call(fetch("cold", all_of("b")), FetchResponse, V)) == [("b", 1), ("b", 2), ("b", 3)]
@@ -184,7 +186,7 @@ def test_uncached_index_blocks_are_read_on_the_pool(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 600)
     with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as wire:
         create(wire, "t")
-        append(wire, *(produce("t", f"s{number}", 0, id="x") for number in range(300)))
+        append(wire, *(append_request("t", f"s{number}", 0, id="x") for number in range(300)))
 
         def loads_from_the_disk() -> bool:
             files.cached = set()
@@ -195,8 +197,8 @@ def test_uncached_index_blocks_are_read_on_the_pool(tmp_path: Path, monkeypatch:
             return bool(files.cached)
 
         wait_until(loads_from_the_disk, "the index is stored")
-        resent = [produce("t", "s9", 0, id="x")]
-        pipelined = [produce("t", f"s{number}", version) for number in range(5) for version in (1, 2)]
+        resent = [append_request("t", "s9", 0, id="x")]
+        pipelined = [append_request("t", f"s{number}", version) for number in range(5) for version in (1, 2)]
         for requests in (resent, pipelined):
             files.cached = set()
             append(wire, *requests)
@@ -209,10 +211,10 @@ def test_unsynced_records_are_waited_for_and_never_served(tmp_path: Path, monkey
     monkeypatch.setattr(stream_fetch, "COMMIT_WAIT_MS", 1)
     with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as writer, broker.connect() as reader:
         create(writer, "t")
-        append(writer, produce("t", "a", 0), produce("t", "b", 0))
+        append(writer, append_request("t", "a", 0), append_request("t", "b", 0))
         files.hold()
         try:
-            writer.send(produce("t", "a", 1), 9)
+            writer.send(append_request("t", "a", 1), 9)
             writer.wait_delivered()
             broker.turns(10)
             response = reader.call(fetch("t", all_of("a"), all_of("b")), FetchResponse, V)
@@ -230,7 +232,7 @@ def test_reading_needs_the_permission(tmp_path: Path) -> None:
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     with InProcessBroker(tmp_path, {**settings, "super.users": "User:ANONYMOUS"}) as broker, broker.connect() as wire:
         create(wire, "secret")
-        append(wire, produce("secret", "a", 0))
+        append(wire, append_request("secret", "a", 0))
         assert events(wire.call(fetch("secret", all_of("a")), FetchResponse, V)) == [("a", 1)]
     with InProcessBroker(tmp_path, settings) as broker, broker.connect() as wire:
         response = wire.call(fetch("secret", all_of("a")), FetchResponse, V)
@@ -243,7 +245,7 @@ def test_reading_needs_the_permission(tmp_path: Path) -> None:
 def test_a_damaged_batch_is_not_served(tmp_path: Path, byte: int) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         create(wire, "t")
-        append(wire, produce("t", "a", 0), produce("t", "b", 0))
+        append(wire, append_request("t", "a", 0), append_request("t", "b", 0))
         (segment,) = (tmp_path / "t-0").glob("*.log")
         with segment.open("r+b") as file:
             position = next(read_batches(file.read())).size + byte

@@ -341,7 +341,7 @@ def test_a_lower_high_watermark_in_a_fetch_does_not_hide_the_lag(pair: Pair) -> 
 @pytest.mark.slow
 @pytest.mark.parametrize("configs", [{}, COMPACTED, {"compression.type": "gzip"}])
 def test_a_copy_is_read_only_until_its_promotion(pair: Pair, configs: dict[str, str]) -> None:
-    def produce() -> Any:
+    def produce_to_copy() -> Any:
         topics = [TopicProduceData(topic_id=leader.topic_id, partition_data=[PartitionProduceData(0, batch)])]
         return pair.copy.ask(11, ProduceRequest(None, -1, 1000, topics)).responses[0].partition_responses[0]
 
@@ -351,12 +351,12 @@ def test_a_copy_is_read_only_until_its_promotion(pair: Pair, configs: dict[str, 
     pair.mirror()
     leader = pair.copy.leader(TOPIC)
     batch = build_batch([Record(0, NOW_MS, b"key", b"ours")], producer=producer, compression="gzip")
-    assert produce().error_code == ErrorCode.POLICY_VIOLATION
+    assert produce_to_copy().error_code == ErrorCode.POLICY_VIOLATION
     assert leader.log.append(batch, leader.leader_epoch, transactional=True).code == ErrorCode.POLICY_VIOLATION
     with pytest.raises(KafkaError, match="read-only until mirror other is promoted"):
         leader.append(batch)  # dead letters are written in this way
     promote(SiteControl(pair.copy), force=False)
-    assert produce().base_offset == 1
+    assert produce_to_copy().base_offset == 1
 
 
 def test_the_declaration_of_a_view_is_copied(pair: Pair) -> None:

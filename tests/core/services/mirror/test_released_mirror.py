@@ -5,11 +5,13 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.commands import Commands
+from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.mirrors import mirror_control, promote_mirror, stored_schemas, wait_until_caught_up
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 from tests.support.waiting import wait_until
@@ -53,13 +55,9 @@ def sites(directory):
         yield f"{source.host}:{source.port}", f"{copy.host}:{copy.port}"
 
 
-def produce(bootstrap, value, partition):
-    """Write a record to `orders`. Return the name of the error, or None."""
-    errors = []
-    producer = Connection.build(bootstrap, "").producer({"enable.idempotence": False})
-    producer.produce("orders", value, partition=partition, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(60) == 0
-    return errors[0] and errors[0].name()
+def write_order(bootstrap, value, partition):
+    record = ProducerRecord(value, partition=partition)
+    produce(Connection.build(bootstrap, ""), "orders", [record], settings={"enable.idempotence": False})
 
 
 def test_a_mirror_of_0_5_continues_and_is_promoted(tmp_path, capsys):
@@ -72,14 +70,15 @@ def test_a_mirror_of_0_5_continues_and_is_promoted(tmp_path, capsys):
     with sites(tmp_path) as (source, copy):
         at_source = Commands(source, capsys)
         assert committed_offsets(copy, "orders", "billing", 2) == {0: 2, 1: 2}
-        assert produce(copy, b"too early", 0) == "POLICY_VIOLATION"
-        assert produce(source, b"mirrored", 0) is None
+        with pytest.raises(KafkaException, match="code=POLICY_VIOLATION,"):
+            write_order(copy, b"too early", partition=0)
+        write_order(source, b"mirrored", partition=0)
         # The mirror moves an offset back, or deletes an ACL, only if it has stored that it copied them.
         at_source("group reset billing --topic orders --to 1 --yes")
         at_source("acl delete --principal User:ann --yes")
         wait_until_caught_up(copy)
         promote_mirror(copy)
-        assert produce(copy, b"promoted", 1) is None
+        write_order(copy, b"promoted", partition=1)
         assert read_all(copy, "orders", 2) == {
             0: [(0, b"order-0"), (1, b"order-2"), (2, b"mirrored")],
             1: [(0, b"order-1"), (1, b"order-3"), (2, b"promoted")],
