@@ -57,7 +57,12 @@ class _Database:
 
     def __init__(self, query: str, ends: list[int]) -> None:
         self._query = QUERIES[query]
-        self._prefix = "tpch_" if query in TPCH else "wide_" if query == "wide" else ""
+        if query in TPCH:
+            self._prefix = "tpch_"
+        elif query == "wide":
+            self._prefix = "wide_"
+        else:
+            self._prefix = ""
         self._log = pl.DataFrame(schema={"table": str, "op": str, "n": int, "v": int})
         self._duckdb = duckdb.connect()
         self._duckdb.execute(f"SET VARIABLE ends = {ends}; {Path(__file__).with_name('tables.sql').read_text()}")

@@ -23,7 +23,12 @@ class Target:
 
     def __init__(self, url: str, server: MariaDB | None = None) -> None:
         self.url = url
-        self.kind = "mariadb" if server else "generic" if "+pysqlite" in url else url.split(":")[1]
+        if server:
+            self.kind = "mariadb"
+        elif "+pysqlite" in url:
+            self.kind = "generic"
+        else:
+            self.kind = url.split(":")[1]
         self.sqlite = self.kind in ("sqlite", "generic")
         self.server = server
 

@@ -51,7 +51,7 @@ class Leader:
         self.sessions = FetchSessionCache(10, 1 << 20, Random(0).randbytes)
         self.lease = LeaderLease(LEASE_MS, lambda: self.heartbeat_ms, lambda: self.metadata_ms)
 
-    def fetched(self, follower: int, *times_ms: int, epoch: int = EPOCH) -> FetchSession:
+    def fetched(self, *, follower: int, times_ms: list[int], epoch: int = EPOCH) -> FetchSession:
         session = self.sessions.create(
             [("", TOPIC_ID, FetchPartition(index, epoch)) for index in (0, 1)], 0, by_id=True
         )
@@ -82,17 +82,17 @@ def test_the_older_of_heartbeat_and_metadata_counts(times_ms: tuple[int, int]) -
 
 def test_all_in_sync_followers_confirm_with_or_without_a_session() -> None:
     leader = Leader()
-    leader.fetched(2, 500, 1000)
+    leader.fetched(follower=2, times_ms=[500, 1000])
     assert not leader.answers(1000)
     for now_ms in 600, 1100:
-        leader.in_sync.followers[3].fetched(0, 0, now_ms)
+        leader.in_sync.followers[3].fetched(offset=0, leader_end=0, now_ms=now_ms)
     assert leader.answers(499 + LEASE_MS)
     assert not leader.answers(500 + LEASE_MS)
 
 
 def test_fetches_that_waited_for_a_frozen_leader_do_not_confirm() -> None:
     leader = Leader(isr=(1, 2))
-    session = leader.fetched(2, 500, 60_000, 60_001)
+    session = leader.fetched(follower=2, times_ms=[500, 60_000, 60_001])
     assert not leader.answers(60_001)
     leader.sessions.update(session, [], [], 60_500)
     assert leader.answers(60_500)
@@ -100,9 +100,9 @@ def test_fetches_that_waited_for_a_frozen_leader_do_not_confirm() -> None:
 
 def test_fetches_of_other_epochs_partitions_or_replicas_do_not_confirm() -> None:
     leader = Leader(isr=(1, 2))
-    leader.fetched(2, 500, 1000, epoch=EPOCH + 1)
-    leader.fetched(3, 500, 1000)
-    leader.sessions.update(leader.fetched(2, 500), [], [ForgottenTopic("", TOPIC_ID, [0])], 1000)
+    leader.fetched(follower=2, times_ms=[500, 1000], epoch=EPOCH + 1)
+    leader.fetched(follower=3, times_ms=[500, 1000])
+    leader.sessions.update(leader.fetched(follower=2, times_ms=[500]), [], [ForgottenTopic("", TOPIC_ID, [0])], 1000)
     assert not leader.answers(1000)
 
 

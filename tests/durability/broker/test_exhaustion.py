@@ -154,7 +154,8 @@ def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path,
     with MoldauBroker(tmp_path) as broker:
         with Wire(broker.host, broker.port) as wire:
             offsets = [produce(wire, Place(topic, index), BATCH).base_offset for index in range(partitions)]
-        wanted = [2 if index in taken[:20] else 1 if index in set(taken) else 0 for index in range(partitions)]
+        records_in = dict.fromkeys(taken, 1) | dict.fromkeys(taken[:20], 2)
+        wanted = [records_in.get(index, 0) for index in range(partitions)]
         result(limit=256, taken=len(taken))
         assert offsets == wanted
         assert clean_log(broker), broker.log_tail()

@@ -270,7 +270,12 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     seed = amount("cluster_faults_seed", test=drawn, prove=drawn)
     print(f"seed {seed}")
     moments = random.Random(seed)
-    kafkas = [0] if nodes == "moldau" else [1, 2] if proving() else [moments.choice((1, 2))]
+    if nodes == "moldau":
+        kafkas = [0]
+    elif proving():
+        kafkas = [1, 2]
+    else:
+        kafkas = [moments.choice((1, 2))]
     for count in kafkas:
         result(kafkas=count, seed=seed, **run(tmp_path / str(count), moments, seconds, count))
 

@@ -319,7 +319,12 @@ def test_tables_have_kafkas_types_defaults_and_modes(
             continue
         row = rows[key]
         defaults = [synonym.value for synonym in row.synonyms if synonym.source == 5]
-        default = defaults[0] if defaults else None if kind == BROKER else row.value
+        if defaults:
+            default = defaults[0]
+        elif kind == BROKER:
+            default = None
+        else:
+            default = row.value
         wanted = None if option.nullable else option.text(option.default)
         checks = (
             key in OTHER_TYPES or row.config_type == ConfigType[option.kind],

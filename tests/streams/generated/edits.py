@@ -70,7 +70,12 @@ class Edit:
         changes |= {field for field in ("name", "read") if getattr(old, field) != getattr(new, field)}
         for option, choice in new.options.items() - old.options.items():
             is_class = {choice, old.options[option]} == {"Row", "WideRow"}
-            changes.add("class" if is_class else "columns" if option == "unrelated" else "logic")
+            if is_class:
+                changes.add("class")
+            elif option == "unrelated":
+                changes.add("columns")
+            else:
+                changes.add("logic")
         return changes
 
     def _adds_retracting_column(self) -> bool:

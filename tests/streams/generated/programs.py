@@ -162,8 +162,14 @@ def _operator(random: Random) -> str:
     return random.choices(list(OPERATORS), [operator.weight for operator in OPERATORS.values()])[0]
 
 
+def _input_weight(step: Step, *, is_latest: bool) -> int:
+    if not step.inputs:
+        return 1
+    return 25 if is_latest else 4
+
+
 def _step(random: Random, name: str, operator: str, earlier: tuple[Step, ...]) -> Step:
-    weights = [(25 if step is earlier[-1] else 4) if step.inputs else 1 for step in earlier]
+    weights = [_input_weight(step, is_latest=step is earlier[-1]) for step in earlier]
     inputs = [*random.choices(earlier, weights), *random.choices(earlier, k=OPERATORS[operator].inputs - 1)]
     random.shuffle(inputs)
     return Step(name, name, operator, tuple(step.variable for step in inputs), _options(random, operator))

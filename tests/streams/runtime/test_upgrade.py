@@ -79,7 +79,8 @@ class Shop:
             for key in self._random.sample(range(size), int(size * share)):
                 order = {"customer": pick(SIZES["customers"]), "cents": pick(1000)}
                 customer = {"region": f"r{pick(9)}"}
-                row = self.rows[table][key] = (order if table == "orders" else customer) if pick(10) else None
+                written = order if table == "orders" else customer
+                row = self.rows[table][key] = written if pick(10) else None
                 event = {"op": "u" if row else "d", "source": {"table": table}, "after": row and {"id": key} | row}
                 for topic in table, f"python-{table}":
                     self._producer.produce(topic, json.dumps(event), json.dumps({"id": key}))

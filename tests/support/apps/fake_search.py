@@ -147,7 +147,13 @@ def _require_mapped(properties: dict[str, Any], path: str, value: Any, parent: s
     if name not in properties:
         reason = f"mapping set to strict, dynamic introduction of [{name}] within [{parent}] is not allowed"
         raise _Refused(400, "strict_dynamic_mapping_exception", reason)
-    for item in [{rest: value}] if dot else value if isinstance(value, list) else [value]:
+    if dot:
+        items = [{rest: value}]
+    elif isinstance(value, list):
+        items = value
+    else:
+        items = [value]
+    for item in items:
         for inner in item.items() if isinstance(item, dict) else ():
             _require_mapped(properties[name]["properties"], *inner, name if parent == "_doc" else f"{parent}.{name}")
 
@@ -162,8 +168,14 @@ def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:
         name, dot, _ = path.partition(".")
         if mappings.get("dynamic") == "strict":
             _require_mapped(properties, path, value, "_doc")
-        kind = "object" if dot or isinstance(value, dict) else "long" if isinstance(value, int) else "text"
-        kind = "date" if re.match(r"\d{4}-\d\d-\d\d", str(value)) else kind
+        if re.match(r"\d{4}-\d\d-\d\d", str(value)):
+            kind = "date"
+        elif dot or isinstance(value, dict):
+            kind = "object"
+        elif isinstance(value, int):
+            kind = "long"
+        else:
+            kind = "text"
         known = properties.setdefault(name, dynamic.get(name, {"type": kind})).get("type", "object")
         if dot and known != "object":
             raise _Refused(400, "mapper_parsing_exception", f"Existing mapping for [{name}] must be of type object")

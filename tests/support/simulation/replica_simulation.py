@@ -391,7 +391,12 @@ class Controller:
             self.change(leader, state.isr, raise_epoch=True)
         elif id in state.isr or state.leader == id:
             live = [each for each in others if each not in self.fenced]
-            leader = state.leader if state.leader in live else (live[0] if live else -1)
+            if state.leader in live:
+                leader = state.leader
+            elif live:
+                leader = live[0]
+            else:
+                leader = -1
             self.change(leader, others, raise_epoch=leader != state.leader)
         self.publish()
 

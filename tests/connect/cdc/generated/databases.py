@@ -110,4 +110,6 @@ class Database:
     def literal(self, value: Any) -> str:
         if isinstance(value, bytes):
             return f"'\\x{value.hex()}'" if self.is_postgresql else f"x'{value.hex()}'"
-        return "NULL" if value is None else f"'{value}'" if isinstance(value, str) else str(value)
+        if value is None:
+            return "NULL"
+        return f"'{value}'" if isinstance(value, str) else str(value)

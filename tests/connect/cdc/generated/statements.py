@@ -93,7 +93,12 @@ class Statements:
         if not self.database.is_postgresql:
             of_plain.remove(self.unlogged)
         migrate = self.chance.choice([*of_any, self.add_column, *of_plain, self.partition, self.partition])
-        names = TABLES if migrate in of_any else PLAIN if migrate in of_plain else [PARTITIONED]
+        if migrate in of_any:
+            names = TABLES
+        elif migrate in of_plain:
+            names = PLAIN
+        else:
+            names = [PARTITIONED]
         return migrate.__name__, migrate(self.database.table(self.chance.choice(names)))
 
     def add_column(self, table: Table, name: str = "") -> list[str]:

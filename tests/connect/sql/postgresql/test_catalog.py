@@ -87,7 +87,12 @@ def test_stored_offsets_are_continued(target: Target, writer: str) -> None:
     if writer == "moldau":
         stored = {"timestamp": f"2024-01-01{' ' if target.sqlite else 'T'}00:00:00.123456", "incrementing": 1}
     topics = MemoryTopics()
-    table = "t" if target.sqlite else "postgres.public.t" if "postgresql" in target.url else "shop.t"
+    if target.sqlite:
+        table = "t"
+    elif "postgresql" in target.url:
+        table = "postgres.public.t"
+    else:
+        table = "shop.t"
     topics.positions.set({"protocol": "1", "table": table}, stored)
     assert _read(target.url, BY_TIME | {"mode": "timestamp+incrementing"}, topics) == [2]
 

@@ -462,9 +462,11 @@ def test_rows_whose_key_the_database_makes_are_changed(postgresql: Target) -> No
 
 def test_json_arrays_of_mixed_items_are_written(target: Target) -> None:
     """Also those whose items are of several types, and objects."""
-    floats, objects = (
-        ("float8[]", "jsonb[]") if target.kind == "postgresql" else ("", "") if target.sqlite else ("text",) * 2
-    )
+    if target.kind == "postgresql":
+        floats = "float8[]"
+        objects = "jsonb[]"
+    else:
+        floats = objects = "" if target.sqlite else "text"
     target.sql(f"CREATE TABLE t (numbers {floats}, objects {objects})")
     run(target, {}, records((None, {"numbers": [1, 2.5, None], "objects": [{"a": 1}, None]})))
     if target.kind != "postgresql":
