@@ -23,6 +23,7 @@ from moldau.client.model import Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY
 from moldau.client.producer.transaction_steps import FENCED, NOT_APPLIED, TransactionSteps, add_partitions_error
+from moldau.core.base.backoff import doubling_pauses
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.end_txn import EndTxnResponse
@@ -258,15 +259,15 @@ class TransactionalProducer:
     async def _with_retries(self, call: Callable[[], Awaitable[R]], timeout_s: float) -> R:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
-        pause_s = _FIRST_PAUSE_S
+        pauses = doubling_pauses(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             try:
                 return await call()
             except (Unreachable, KafkaError) as error:
+                pause_s = next(pauses)
                 if not _is_retriable(error) or loop.time() + pause_s > deadline:
                     raise
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
 
 def _is_retriable(error: Unreachable | KafkaError) -> bool:

@@ -25,6 +25,7 @@ from moldau.client.net.leader_cache import LeaderCache
 from moldau.client.producer.open_batch import BATCH_BYTES, OpenBatch, OutgoingRecord, encode_headers
 from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
 from moldau.client.producer.transaction_steps import NOT_APPLIED, Step, TransactionSteps, add_partitions_error
+from moldau.core.base.backoff import doubling_pauses
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import ProducerSequence, pack_batch
 from moldau.core.protocol.messages.produce import (
@@ -346,7 +347,7 @@ def _too_large(topic: str) -> KafkaError:
 def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:
     """Call `ask` until its error code is not in `retriable`, or time runs out. Raise KafkaError on failure."""
     deadline = time.monotonic() + longest_s
-    wait_s = _FIRST_WAIT_S
+    pauses = doubling_pauses(_FIRST_WAIT_S, _LONGEST_WAIT_S)
     while True:
         try:
             raise_for_error(ask())
@@ -354,5 +355,4 @@ def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s:
         except KafkaError as error:
             if error.code not in retriable or time.monotonic() >= deadline:
                 raise
-        time.sleep(wait_s)
-        wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
+        time.sleep(next(pauses))

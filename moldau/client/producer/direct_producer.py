@@ -28,6 +28,7 @@ from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache
 from moldau.client.producer.open_batch import OutgoingBatch, RecordTuple, transactional_batch
 from moldau.client.producer.transaction_steps import NOT_APPLIED, TransactionSteps, add_partitions_error
+from moldau.core.base.backoff import doubling_pauses
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
@@ -296,7 +297,7 @@ class DirectProducer:
     def _with_retries(self, attempt: Callable[[], None]) -> None:
         """Call `attempt` until it succeeds, fails permanently, or the connection's timeout has passed."""
         deadline_s = time.monotonic() + self._connection.timeout_s
-        wait_s = _FIRST_WAIT_S
+        pauses = doubling_pauses(_FIRST_WAIT_S, _LONGEST_WAIT_S)
         while True:
             try:
                 return attempt()
@@ -306,5 +307,4 @@ class DirectProducer:
                     raise
                 if code not in NOT_APPLIED:
                     self._coordinator = None
-            time.sleep(wait_s)
-            wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
+            time.sleep(next(pauses))

@@ -1,13 +1,24 @@
-"""Exponential backoff with jitter."""
+"""Exponential backoff, with and without jitter."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 
 _SPREAD = 0.2
 # Jitter has its own generator, so that background retries do not disturb a program that seeds the global generator.
 _JITTER = Random()
+
+
+def doubling_pauses(first_s: float, longest_s: float) -> Iterator[float]:
+    """Yield the pauses between retries without end. Each is twice as long as the one before, up to `longest_s`.
+
+    Unlike `Backoff`, this adds no jitter.
+    """
+    pause_s = first_s
+    while True:
+        yield pause_s
+        pause_s = min(2 * pause_s, longest_s)
 
 
 class Backoff:

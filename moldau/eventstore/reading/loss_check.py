@@ -18,6 +18,7 @@ from typing import Protocol
 from moldau.client.consumer.fingerprints import RecordIdentity
 from moldau.client.consumer.position_check import NO_EPOCH, LogFacts, ReaderPosition, compare_position
 from moldau.client.errors import ReadStalled
+from moldau.core.base.backoff import doubling_pauses
 from moldau.eventstore.errors import EventsLost
 from moldau.eventstore.logs.deletions import had_record
 from moldau.eventstore.logs.log import Deletions, EventPage, StoredEvent
@@ -107,12 +108,12 @@ async def fetch_past(log: Pages, partition: int, offset: int) -> EventPage:
     `offset` must be before the end of the log. Raise ReadStalled if the wait times out.
     """
     deadline_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S
-    pause_s = 0.001
+    pauses = doubling_pauses(first_s=0.002, longest_s=0.1)
     while (page := await log.fetch(partition, offset)).next_offset <= offset:
         if time.monotonic() > deadline_s:
             raise ReadStalled(
                 f"partition {partition} has been blocked at offset {offset} for {OPEN_TRANSACTION_WAIT_S:g} s by an "
                 "open transaction: end or abort it"
             )
-        await asyncio.sleep(pause_s := min(2 * pause_s, 0.1))
+        await asyncio.sleep(next(pauses))
     return page

@@ -32,6 +32,7 @@ from moldau.connect.records import Positions, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.source.topic_creation import TopicCreation
+from moldau.core.base.backoff import doubling_pauses
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.options import SHORT_MAX
@@ -71,7 +72,7 @@ class TableDeclarations:
         self._is_reviewed = False
         self._reasons: set[str] = set()  # the logged reasons for not declaring a table
         self._due_s = 0.0
-        self._retry_s = _RETRY_S
+        self._pauses = doubling_pauses(_RETRY_S, _RETRY_MAX_S)
         self._warnings = LogLimiter(logger)
 
     def note(self, records: Sequence[SourceRecord]) -> None:
@@ -110,10 +111,9 @@ class TableDeclarations:
         except MoldauError as error:
             text = "%s cannot declare its tables, so SQL lacks them or their newest columns: %s"
             self._warnings.warn(text, self._source.name, error)
-            self._due_s = time.monotonic() + self._retry_s
-            self._retry_s = min(2 * self._retry_s, _RETRY_MAX_S)
+            self._due_s = time.monotonic() + next(self._pauses)
         else:
-            self._retry_s = _RETRY_S
+            self._pauses = doubling_pauses(_RETRY_S, _RETRY_MAX_S)
 
     def _release_read_tables(self) -> None:
         """Let the undeclared tables be declared whose snapshots have ended or were stopped."""
