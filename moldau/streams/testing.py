@@ -158,9 +158,13 @@ class TestDriver:
         memory_bytes: int = MEMORY_BYTES,
     ) -> None:
         self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
-        self._clock = EngineClock(
-            follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
-        )
+        if strict_clock:
+            follows = ClockMode.NONE
+        elif now_ms is None:
+            follows = ClockMode.ALL
+        else:
+            follows = ClockMode.NEAR
+        self._clock = EngineClock(follows=follows)
         self._registry: StructRegistry | None = None
         self._routes: set[str] = set()
         # Describes the program. It is computed only when a test first replaces the program with another version.

@@ -28,8 +28,8 @@ def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
         raise InvalidDeclaration(f"{name} has {len(content)} bytes, more than {SIZE_MAX}: split it")
     text = decode_text(content, name)
     ending = _detect_format(text) if name == STDIN else name.lower().rpartition(".")[2]
-    parsed = _toml(name, text) if ending == "toml" else _json(name, text) if ending == "json" else _yaml(name, text)
-    for document in parsed:
+    parse = {"toml": _toml, "json": _json}.get(ending, _yaml)
+    for document in parse(name, text):
         if document in (None, "", {}):
             continue
         if not isinstance(document, dict):

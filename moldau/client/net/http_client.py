@@ -71,7 +71,9 @@ def authorization_header(base: BaseUrl, user: str = "", password: str = "", toke
     """
     if not token.isprintable():
         raise ConfigError(f"the token for {base.url} has control characters")
-    value = f"Bearer {token}" if token else basic_authorization(user, password) if user else base.authorization
+    if token:
+        return {"Authorization": f"Bearer {token}"}
+    value = basic_authorization(user, password) if user else base.authorization
     return {"Authorization": value} if value else {}
 
 

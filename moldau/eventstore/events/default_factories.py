@@ -66,7 +66,9 @@ def varying_default(event: Any, tree: Any) -> str | None:
         if watched is None:
             pending += _items(value, tree)
             continue
-        members = dict(enumerate(tree)) if type(tree) is list else tree if type(tree) is dict else None
+        members = tree if type(tree) is dict else None
+        if type(tree) is list:
+            members = dict(enumerate(tree))
         # These are the fields that pydantic did not fill with defaults. Fields set by validators are included.
         supplied = getattr(value, "__pydantic_fields_set__", None)
         for name, keys, factory in watched:

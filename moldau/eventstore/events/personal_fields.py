@@ -12,7 +12,7 @@ from __future__ import annotations
 import functools
 import types
 import typing
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from typing import Annotated, Any, NamedTuple, get_args, get_origin
 from uuid import UUID
 
@@ -212,7 +212,7 @@ class _Search:
             inner = getattr(value, name, None)
             if key is None:
                 self.visit(rule, inner, tree, path, owners)
-            elif key in (tree if isinstance(tree, dict) else range(len(tree)) if isinstance(tree, list) else ()):
+            elif key in _keys_of(tree):
                 self.visit(rule, inner, tree[key], (*path, key), owners)
             # The field is missing from the JSON, so it must hold no personal data. A struct needs no such check,
             # because it omits only fields that have their default value.
@@ -247,3 +247,10 @@ class _Search:
                 return self._stream
             raise JsonMismatch(f"the subject field {name!r} must hold a non-empty str, a UUID or an int")
         return subject[:] if isinstance(subject, str) else str(subject)  # Slicing turns a str enum into a str.
+
+
+def _keys_of(tree: Any) -> Container[Any]:
+    """Return the keys of a JSON object, or the indexes of a JSON array. Other values have none."""
+    if isinstance(tree, dict):
+        return tree
+    return range(len(tree)) if isinstance(tree, list) else ()

@@ -68,6 +68,16 @@ class GroupedRows(NamedTuple):
     signs: npt.NDArray[np.int64] | None = None  # given with `groups`; counts and sums read it instead of SIGN
 
 
+def tiebreak_columns(*, takes_retractions: bool, has_time: bool) -> tuple[str, ...]:
+    """Return the columns that order rows with equal sort keys.
+
+    A retraction has another offset than its row, so rows that can be retracted are not ordered by arrival.
+    """
+    if not takes_retractions:
+        return ARRIVAL
+    return (TIME,) if has_time else ()
+
+
 def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
     """Encode a column without nulls as bytes that sort like its values. No key is a prefix of a different key."""
     if (words := sort_words(column, descending=descending)) is not None:

@@ -36,7 +36,6 @@ import polars as pl
 
 from moldau.streams.aggregation.columns import argument
 from moldau.streams.aggregation.elements import (
-    ARRIVAL,
     GROUP,
     SIGN,
     Arguments,
@@ -46,11 +45,12 @@ from moldau.streams.aggregation.elements import (
     added,
     interpolated,
     key_float,
+    tiebreak_columns,
     value_counts,
 )
 from moldau.streams.aggregation.multisets import Multiset, add_counts
 from moldau.streams.aggregation.summaries import Accumulation, create_summary
-from moldau.streams.columnar.batch import ROW, TIME
+from moldau.streams.columnar.batch import ROW
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.frames import set_columns
 from moldau.streams.columnar.grouping import Groups
@@ -113,7 +113,7 @@ def create_tally(
 
     `value` is the type of the input, and `has_time` says whether the input has event time.
     """
-    tiebreak = ARRIVAL if not takes_retractions else (TIME,) if has_time else ()
+    tiebreak = tiebreak_columns(takes_retractions=takes_retractions, has_time=has_time)
     match aggregate.traits.algorithm:
         case Algorithm.COUNT:
             return CountTally(aggregate, value)
@@ -209,8 +209,10 @@ class SumTally(RowTally):
         count, digits, least, nans, infinite, negative = state or (0, "0", 0, 0, 0, 0)
         total = int(digits, 16)
         kind = self._kind
-        if nans or infinite or negative:
-            return math.nan if nans or (infinite and negative) else math.inf if infinite else -math.inf
+        if nans or (infinite and negative):
+            return math.nan
+        if infinite or negative:
+            return math.inf if infinite else -math.inf
         if self._family == "int":
             return total
         if self._family != "float":

@@ -136,7 +136,9 @@ def to_cell(kind: FieldType, value: Any) -> Any:
     if kind.item is not None:
         cells = [to_cell(kind.item, item) for item in value]
         return sorted(cells, key=repr) if isinstance(value, set | frozenset) else cells
-    return str(value) if family == "uuid" else float(value) if family == "float" else value
+    if family == "uuid":
+        return str(value)
+    return float(value) if family == "float" else value
 
 
 def _decimal(value: Decimal, scale: int) -> Decimal:

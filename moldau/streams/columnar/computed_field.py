@@ -66,6 +66,6 @@ class ComputedField:
 
 def timestamp_fields(timestamp: object) -> list[str]:
     """Return the fields that a source's `timestamp` is known to read. Nothing is known about a user's function."""
-    return (
-        timestamp.fields if isinstance(timestamp, ComputedField) else [timestamp] if isinstance(timestamp, str) else []
-    )
+    if isinstance(timestamp, ComputedField):
+        return timestamp.fields
+    return [timestamp] if isinstance(timestamp, str) else []

@@ -48,7 +48,9 @@ def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
 
 def plain_key(key: bytes) -> bytes | None:
     """Undo the escaping of a nullable single-field key. Return None for the key of the null group."""
-    return None if key == NULL_GROUP else key[1:] if _LIKE_NULL.fullmatch(key) else key
+    if key == NULL_GROUP:
+        return None
+    return key[1:] if _LIKE_NULL.fullmatch(key) else key
 
 
 def _escaped(key: bytes) -> bytes:

@@ -245,7 +245,9 @@ def to_json(value: Any, hook: Callable[[Any], Any] = write_external) -> bytes:
 def named_floats(value: Any) -> Any:
     """Replace NaN and the infinities by strings, also inside dicts, lists and tuples."""
     if isinstance(value, float) and not math.isfinite(value):
-        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+        if math.isnan(value):
+            return "NaN"
+        return "Infinity" if value > 0 else "-Infinity"
     if isinstance(value, dict):
         return {key: named_floats(item) for key, item in value.items()}
     return [named_floats(item) for item in value] if isinstance(value, list | tuple) else value

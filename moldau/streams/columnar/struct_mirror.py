@@ -9,7 +9,7 @@ from collections.abc import Callable, Hashable
 from datetime import date, datetime, time
 from decimal import Decimal
 from functools import cache, partial
-from typing import Annotated, Any
+from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -95,7 +95,8 @@ def _mirrored(kind: Any, is_read: bool, within: tuple[type, ...]) -> Any:
     inner = tuple(_mirrored(argument, is_read, within) for argument in arguments)
     if all(new is old for new, old in zip(inner, arguments, strict=True)):
         return kind
-    return (Annotated if origin is Annotated else typing.Union if origin is types.UnionType else origin)[inner]
+    generic: Any = typing.Union if origin is types.UnionType else origin
+    return generic[inner]
 
 
 @cache

@@ -136,7 +136,11 @@ class Aggregate:
         for expr in (self.of if needs_type else None, *self.by):
             if isinstance(expr, FieldExpr) and schema[expr.name] is FieldType.ANY:
                 raise TypeError(f"{self!r} needs the type of {expr.name!r}: give it as in col({expr.name!r}, int)")
-        wanted = PRESENCE if traits.takes is Takes.PRESENCE else "float" if traits.result is FieldType.FLOAT else ""
+        wanted = ""
+        if traits.takes is Takes.PRESENCE:
+            wanted = PRESENCE
+        elif traits.result is FieldType.FLOAT:
+            wanted = "float"
         return replace(
             self,
             of=None if self.of is None else inferred(self.of, schema, wanted),

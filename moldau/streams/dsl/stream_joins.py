@@ -281,8 +281,10 @@ def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> t
 
     A field without a declared type gets the type at the same position in `like`.
     """
-    parts = [] if on is None else [on] if isinstance(on, str | Expr) else list(on)
-    if on is not None and not parts:
+    if on is None:
+        return [], []
+    parts = [on] if isinstance(on, str | Expr) else list(on)
+    if not parts:
         raise ValueError("a join key needs a field; to join on the record key, omit on=")
     wanted = [kind.value if kind.value in DECLARABLE else "str" for kind in like] + ["str"] * len(parts)
     exprs = [inferred(as_expr(part), value.schema, kind) for part, kind in zip(parts, wanted, strict=False)]

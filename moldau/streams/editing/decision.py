@@ -32,7 +32,9 @@ class OnEdit(Enum):
         """Return the mode for these options. Raise ValueError if both are set."""
         if rebuild and keep_state:
             raise ValueError("rebuild and keep_state exclude each other")
-        return cls.REBUILD if rebuild else cls.KEEP_STATE if keep_state else cls.STOP
+        if rebuild:
+            return cls.REBUILD
+        return cls.KEEP_STATE if keep_state else cls.STOP
 
 
 class Decision:

@@ -78,8 +78,12 @@ def find_history(
         if step.is_table and len(extent.partitions) > max(1, len(known.starts)):
             history.grown.add(topic)
         is_global = isinstance(step.what, JoinNode) and step.what.table.is_global
-        ranges = history.global_tables if is_global else history.tables if is_table else history.streams
-        replayed = {} if is_global else position.tables if is_table else position.streams
+        if is_global:
+            ranges = history.global_tables
+            replayed = {}
+        else:
+            ranges = history.tables if is_table else history.streams
+            replayed = position.tables if is_table else position.streams
         is_whole = is_global or _may_read_ahead(topic, comparison, scope)
         for number, held in enumerate(extent.partitions):
             progress = comparison.progress.get((topic, number), TaskProgress(0, "", {}))

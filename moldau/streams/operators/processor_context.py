@@ -102,7 +102,10 @@ class CallContext:
     ) -> None:
         # Copy the value, because it may be part of the state, which later calls modify.
         value = self._copy(value) if type(value) is self._type else self._converted(value)
-        key = self.group if key is ... else None if key is None else key_of(key if type(key) is tuple else (key,))
+        if key is ...:
+            key = self.group
+        elif key is not None:
+            key = key_of(key if type(key) is tuple else (key,))
         time = self.time if timestamp is None else _milliseconds(timestamp, "the timestamp")
         cell = None
         if headers is not None:

@@ -365,7 +365,7 @@ class Aggregator:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
         for name, summary in self._summaries.items():
             collected = merged[name].list.drop_nulls().to_list()
-            states = [summary.merge(group) if len(group) > 1 else group[0] if group else None for group in collected]
+            states = [summary.merge(group) if len(group) > 1 else next(iter(group), None) for group in collected]
             merged = merged.with_columns(pl.Series(name, states, pl.Binary))
         return merged
 

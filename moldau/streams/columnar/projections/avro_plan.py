@@ -142,7 +142,9 @@ class AvroPlan:
     def _default(self, member: shapes.StructMember, column: int) -> None:
         """Emit the instruction for a field's default. The field is missing from the writer's schema."""
         others, nullable = shapes.alternatives(member.type)
-        value = (None if nullable else msgspec.NODEFAULT) if member.required else member.default
+        value = member.default
+        if member.required:
+            value = None if nullable else msgspec.NODEFAULT
         kind = (type(value), type(shapes.bare(others[0])) if others else None)
         if value is msgspec.NODEFAULT:
             self._emit(AvroOp.GIVE_UP)

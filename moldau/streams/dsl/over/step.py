@@ -117,12 +117,10 @@ class OverNode(OperatorNode):
 
     def reach(self, direction: int) -> Reach:
         """Return how far back (-1) or ahead (1) the functions read other rows."""
-        reaches = [
-            UNBOUNDED
-            if (reads_all_earlier_rows(function) if direction < 0 else function.frame.end is None)
-            else self.bounds(function).reach(direction)
-            for function in self.functions.values()
-        ]
+        reaches = []
+        for function in self.functions.values():
+            is_unbounded = reads_all_earlier_rows(function) if direction < 0 else function.frame.end is None
+            reaches.append(UNBOUNDED if is_unbounded else self.bounds(function).reach(direction))
         return reduce(Reach.including, reaches)
 
     def _number(self, offset: Offset | None, unit: str) -> float | None:

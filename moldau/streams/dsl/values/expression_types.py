@@ -264,8 +264,10 @@ def inferred(expr: Expr, schema: FieldTypes, wanted: str = "") -> Expr:
 
 def _operand_type(name: str, operands: list[Expr], schema: FieldTypes) -> str:
     """Infer the type of an operation's undeclared operands. Return the type's name, or "" if it is unknown."""
-    if name in ("&", "|", "~", "is_null") or name.startswith("dt."):
-        return PRESENCE if name == "is_null" else "datetime" if name.startswith("dt.") else "bool"
+    if name == "is_null":
+        return PRESENCE
+    if name in ("&", "|", "~") or name.startswith("dt."):
+        return "datetime" if name.startswith("dt.") else "bool"
     last = operands[-1]
     if name == "is_in" and isinstance(last, LiteralExpr):
         operands = [LiteralExpr(value) for value in last.value]
@@ -273,7 +275,10 @@ def _operand_type(name: str, operands: list[Expr], schema: FieldTypes) -> str:
     if not known or name not in (*COMPARISONS, *ARITHMETIC, "is_in", "fill_null", "when", "list.contains"):
         return "float" if name in ("/", "round") else ""
     kind = type_of(known[0], schema)
-    kind = decimal_type() if kind.family == "decimal" else kind.item if kind.family == "enum" and kind.item else kind
+    if kind.family == "decimal":
+        kind = decimal_type()
+    elif kind.family == "enum" and kind.item:
+        kind = kind.item
     is_small = all(isinstance(arg, LiteralExpr) and kind is FieldType.INT and _is_small(arg) for arg in known)
     if kind is FieldType.INT and (name == "/" or (is_small and name in ("<", "<=", ">", ">="))):
         # A comparison such as `> 3` does not imply that the field holds integers, so read it as a float. An integer

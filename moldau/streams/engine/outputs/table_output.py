@@ -112,7 +112,8 @@ class TableOutput:
         latest: dict[_RowId, bytes | None] = {}
         for row_id, kind, value in self._take_changes():
             if row_id not in rows:
-                before = (_NO_ROW if kind > 0 else value) if self._has_old_rows else None
+                old_row = _NO_ROW if kind > 0 else value
+                before = old_row if self._has_old_rows else None
                 rows[row_id] = self._stored(row_id[0]).get(row_id[1]) or HeldRow(before)
             latest[row_id] = value if kind > 0 else _NO_ROW
         writes = self._writes

@@ -92,7 +92,12 @@ class ChangingJoin:
         matches = np.zeros(len(presence), np.int64)
         if not self._has_pairs and condition is None:
             return matches + other.has_rows(changes.keys) if side == LEFT else matches
-        tested = (changes.counts if self._has_pairs else presence > 0 if side == LEFT else presence).nonzero()[0]
+        if self._has_pairs:
+            tested = changes.counts.nonzero()[0]
+        elif side == LEFT:
+            tested = (presence > 0).nonzero()[0]
+        else:
+            tested = presence.nonzero()[0]
         for owners, rows, copies in other.rows(taken(changes.keys, tested)):
             at = tested[owners]
             if condition is not None:

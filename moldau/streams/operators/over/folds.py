@@ -64,7 +64,9 @@ class Fold(NamedTuple):
     empty: bytes | None = NULL
 
     def merge(self, earlier: Any, later: Any) -> Any:
-        return later if earlier is None else earlier if later is None else self.combine(earlier, later)
+        if earlier is None:
+            return later
+        return earlier if later is None else self.combine(earlier, later)
 
     def result(self, state: Any) -> bytes:
         return self.empty if state is None and self.empty else self.finish(state)

@@ -20,12 +20,12 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.aggregation.elements import (
-    ARRIVAL,
     canonical_json,
     has_canonical_json,
     joined,
     sort_keys,
     sort_words,
+    tiebreak_columns,
 )
 from moldau.streams.columnar.batch import TIME, LazyValues, numbered_batch
 from moldau.streams.columnar.binary import as_spans, column_of, fixed_size, spans_of, spans_of_list, zipped
@@ -98,7 +98,7 @@ class RowBuilder:
     def __init__(self, node: OverNode) -> None:
         self._node = node
         self._serde = ValueSerde(node.of)
-        self._tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.is_timed else ()
+        self._tiebreak = tiebreak_columns(takes_retractions=node.takes_retractions, has_time=node.is_timed)
         # A retraction may be encoded differently from its row, for example with a set in another order.
         self._may_vary = node.takes_retractions and node.of.is_nested and not has_canonical_json(node.of)
         self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())

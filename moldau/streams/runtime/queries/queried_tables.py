@@ -157,7 +157,7 @@ class QueriedTable(NamedTuple):
         if compare == "numbers" and values:
             return _number_order(values[0])
         parts = map(comparable, values, self.keys)
-        return tuple((0,) if part is None else (1, part) if part == part else (2,) for part in parts)
+        return tuple(map(_part_order, parts))
 
     def record_key(self, values: Sequence[Any]) -> bytes:
         return group_key(values, nulls=self.has_nulls)
@@ -167,6 +167,13 @@ class QueriedTable(NamedTuple):
         if self.key_columns:
             return self.key_order([row[name] for name in self.key_columns])
         return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]], compare)
+
+
+def _part_order(part: Any) -> tuple[Any, ...]:
+    """Return the sort key of one field of a key. Null sorts first, and NaN last."""
+    if part is None:
+        return (0,)
+    return (1, part) if part == part else (2,)
 
 
 def _number_order(key: str) -> tuple[Any, ...]:

@@ -139,12 +139,11 @@ class TableView:
             >>> app.view("spent").rows(by="cents", first=1)
             [{'customer': 'bob', 'cents': 900}]
         """
-        low, high = (() if key is None else key if isinstance(key, tuple) else (key,) for key in (start, stop))
         return self._returned(
             RowQuery(
                 key=(),
-                start=low,
-                stop=high,
+                start=_bound(start),
+                stop=_bound(stop),
                 window=window,
                 since=since,
                 until=until,
@@ -335,3 +334,10 @@ def _plain(row: Row) -> Row:
     """Return a row with its nested records, such as the results of `top`, converted to dicts."""
     plain: Row = msgspec.to_builtins(row, builtin_types=(bytes, datetime, date, Decimal), enc_hook=write_external)
     return plain
+
+
+def _bound(key: Any) -> tuple[Any, ...]:
+    """Return the fields of a key that limits a range. The tuple is empty if there is no limit."""
+    if key is None:
+        return ()
+    return key if isinstance(key, tuple) else (key,)

@@ -142,7 +142,9 @@ class Names:
         if self._subqueries is None:
             raise unsupported("a subquery in this clause", node, "move it into WHERE, or join it")
         left = node.this
-        operands = [] if kind in (EXISTS, VALUE) else left.expressions if isinstance(left, exp.Tuple) else [left]
+        operands = []
+        if kind not in (EXISTS, VALUE):
+            operands = left.expressions if isinstance(left, exp.Tuple) else [left]
         use = self._subqueries.use(self._binder.query(query, self._scope), kind, list(map(resolve, operands)), node)
         return exp.Paren(this=exp.Not(this=use)) if is_negated else use
 
