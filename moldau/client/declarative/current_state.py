@@ -68,6 +68,30 @@ def current_state(
         topics = {
             topic.name: topic for topic in cluster.topics() if not is_internal(topic) or topic.name in (names or ())
         }
+    topic_items, mirrored = _topic_items(cluster, topics, names)
+    items |= topic_items
+    if mirrored or MIRROR in kinds or TENANT in kinds:  # the tenant of a mirror must not be pruned
+        items |= mirror_items(connection, mirrored)
+    if USER in kinds:
+        items |= _user_items(connection)
+    if ACL in kinds:
+        items |= dict.fromkeys(_entries(connection))
+    if QUOTA in kinds:
+        items |= _quota_items(connection)
+    if CONNECTOR in kinds and connect is not None:
+        for connector in connect.connectors():
+            items[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
+    return items, topics
+
+
+def _topic_items(
+    cluster: Admin, topics: Mapping[str, TopicDescription], names: Collection[str] | None
+) -> tuple[dict[ItemKey, ItemValue], dict[str, list[str]]]:
+    """Return the items of topics and their configs, and the topics of each mirror.
+
+    Only the configs of the topics in `names` are read. None stands for all topics.
+    """
+    items: dict[ItemKey, ItemValue] = {}
     mirrored: dict[str, list[str]] = {}
     for name, topic in topics.items():
         items[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
@@ -76,23 +100,26 @@ def current_state(
                 items[ItemKey(SETTING, name, config.name)] = config.value
             elif config.name == mirrors.MIRROR and config.value:
                 mirrored.setdefault(config.value, []).append(name)
-    if mirrored or MIRROR in kinds or TENANT in kinds:  # the tenant of a mirror must not be pruned
-        items |= mirror_items(connection, mirrored)
-    if USER in kinds:
-        for user in users(connection):
-            for mechanism in user.mechanisms:
-                items[ItemKey(USER, user.name, mechanism)] = PasswordSource()
-    if ACL in kinds:
-        items.update(dict.fromkeys(_entries(connection)))
-    if QUOTA in kinds:
-        for quota in quotas(connection):
-            if set(quota.entity) <= set(ENTITIES):
-                entity = {kind: DEFAULT_ENTITY if name is None else name for kind, name in quota.entity.items()}
-                items[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
-    if CONNECTOR in kinds and connect is not None:
-        for connector in connect.connectors():
-            items[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
-    return items, topics
+    return items, mirrored
+
+
+def _user_items(connection: Connection) -> dict[ItemKey, ItemValue]:
+    """Return an item for each mechanism of each user."""
+    return {
+        ItemKey(USER, user.name, mechanism): PasswordSource()
+        for user in users(connection)
+        for mechanism in user.mechanisms
+    }
+
+
+def _quota_items(connection: Connection) -> dict[ItemKey, ItemValue]:
+    """Return an item for each quota whose entity can be declared in a file."""
+    items: dict[ItemKey, ItemValue] = {}
+    for quota in quotas(connection):
+        if set(quota.entity) <= set(ENTITIES):
+            entity = {kind: DEFAULT_ENTITY if name is None else name for kind, name in quota.entity.items()}
+            items[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
+    return items
 
 
 def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None) -> dict[ItemKey, ItemValue]:

@@ -56,23 +56,10 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
         declare_topic(name, topic, source, wanted)
         topic.end("partitions, replicas, config")
     for name, group in whole.tables("groups"):
-        config = group.table("config")
-        for setting, text in texts(config.left, config.where).items():
-            wanted.add(ItemKey(GROUP_SETTING, name, setting), text, source)
-        group.end("config")
+        _declare_group(name, group, source, wanted)
     for name, user in whole.tables("users"):
-        password = _password(user, source)
-        for mechanism in user.rows("mechanisms") or [ScramMechanism.SCRAM_SHA_512.sasl_name]:
-            if mechanism not in MECHANISMS:
-                raise InvalidDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
-            wanted.add(ItemKey(USER, name, mechanism), password, source)
-        user.end("password, mechanisms")
-    for line in whole.rows("acls"):
-        for key in acl_keys(text_of(line, f"{source}: acls"), source):
-            wanted.add(key, None, source)
-    for row in whole.rows("roles"):
-        for key in _role_keys(DocumentTable(row, f"{source}: roles")):
-            wanted.add(key, None, source)
+        _declare_user(name, user, source, wanted)
+    _declare_acls(whole, source, wanted)
     for row in whole.rows("quotas"):
         _quota(DocumentTable(row, f"{source}: quotas"), source, wanted)
     for name, mirror in whole.tables("mirrors"):
@@ -93,6 +80,34 @@ def declare_topic(name: str, table: DocumentTable, source: str, wanted: Declared
     config = table.table("config")
     for setting, text in texts(config.left, config.where).items():
         wanted.add(ItemKey(SETTING, name, setting), text, source)
+
+
+def _declare_group(name: str, group: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    """Add the configs of one table of `groups` to `wanted`."""
+    config = group.table("config")
+    for setting, text in texts(config.left, config.where).items():
+        wanted.add(ItemKey(GROUP_SETTING, name, setting), text, source)
+    group.end("config")
+
+
+def _declare_user(name: str, user: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    """Add one table of `users` to `wanted`, with an item for each mechanism."""
+    password = _password(user, source)
+    for mechanism in user.rows("mechanisms") or [ScramMechanism.SCRAM_SHA_512.sasl_name]:
+        if mechanism not in MECHANISMS:
+            raise InvalidDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
+        wanted.add(ItemKey(USER, name, mechanism), password, source)
+    user.end("password, mechanisms")
+
+
+def _declare_acls(whole: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    """Add the ACLs of a document's sections `acls` and `roles` to `wanted`."""
+    for line in whole.rows("acls"):
+        for key in acl_keys(text_of(line, f"{source}: acls"), source):
+            wanted.add(key, None, source)
+    for row in whole.rows("roles"):
+        for key in _role_keys(DocumentTable(row, f"{source}: roles")):
+            wanted.add(key, None, source)
 
 
 def _mirror(table: DocumentTable, source: str) -> MirrorItem:

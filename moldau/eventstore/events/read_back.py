@@ -110,27 +110,40 @@ def loss(given: Any, read: Any) -> str | None:
         if (values := _values_getter(kind)) is not None and kind is type(read):  # the usual case, kept fast
             if not ATOMS.issuperset(map(type, members := values(given))):
                 pending += zip(members, values(read), strict=False)
-        elif codec_of(kind) is not None:
-            if kind is not type(read):
-                return f"a {kind.__name__} would be read back as {type(read).__name__}"
-            if difference(given, read):
-                return f"the codec of {kind.__name__} decodes a different value than it has encoded"
-        elif resolved_fields(read.__class__) is not None:
-            if kind is not type(read) and (problem := _class_change(given, read)):
-                return problem
-            pending += _field_pairs(given, read)
-        elif isinstance(given, Mapping) and isinstance(read, Mapping):
-            if len(given) > len(read):
-                return _LOST_KEYS
-            if len(given) < len(read):
-                continue
+        elif problem := _own_loss(given, read, pending):
+            return problem
+    return None
+
+
+def _own_loss(given: Any, read: Any, pending: list[tuple[Any, Any]]) -> str | None:
+    """Describe what one value loses, or return None. Add the pairs of its members to `pending`."""
+    kind = given.__class__
+    if codec_of(kind) is not None:
+        return _codec_loss(given, read)
+    if resolved_fields(read.__class__) is not None:
+        if kind is not type(read) and (problem := _class_change(given, read)):
+            return problem
+        pending += _field_pairs(given, read)
+    elif isinstance(given, Mapping) and isinstance(read, Mapping):
+        if len(given) > len(read):
+            return _LOST_KEYS
+        if len(given) == len(read):
             pending += _item_pairs(given.keys(), read.keys())
             pending += _item_pairs(given.values(), read.values())
-        elif isinstance(given, _ARRAYS) and isinstance(read, set | frozenset):
-            if problem := _loss_in_set(given, read):
-                return problem
-        elif isinstance(given, _ARRAYS) and isinstance(read, _ARRAYS) and len(given) == len(read):
-            pending += _item_pairs(given, read)
+    elif isinstance(given, _ARRAYS) and isinstance(read, set | frozenset):
+        return _loss_in_set(given, read)
+    elif isinstance(given, _ARRAYS) and isinstance(read, _ARRAYS) and len(given) == len(read):
+        pending += _item_pairs(given, read)
+    return None
+
+
+def _codec_loss(given: Any, read: Any) -> str | None:
+    """Describe how a custom codec has changed a value, or return None."""
+    kind = given.__class__
+    if kind is not type(read):
+        return f"a {kind.__name__} would be read back as {type(read).__name__}"
+    if difference(given, read):
+        return f"the codec of {kind.__name__} decodes a different value than it has encoded"
     return None
 
 

@@ -149,16 +149,44 @@ class StateLoader:
                 return LoadedState(None, page.version, lambda: None, page, answers, generation)
             if start.holds(page):
                 break
-            if start.snapshot is not None and decider.snapshots is not None:
-                self.snapshots.discard(decider.snapshots, stream)
+            self._discard_snapshot(decider, stream, start)
             cached = False
         if kept is not None and page.version == kept.version:
             self._states.touch(decider, stream)
             return LoadedState(kept.state, kept.version, start.state, page, answers, generation)
         if start.events and page.version == start.after and parts.privacy is None:
             return self._load_unchanged(decider, stream, start, page, answers)
-
         replay = _Replay(parts, decider, start.state, float("inf") if rebuilds is None else self._cache_bytes)
+        folded = await self._fold_pages(decider, stream, start, replay, [page, *answers], id=id, others=others)
+        if folded is None:  # Start over, because the events read so far may no longer be in the log.
+            return await self.load(decider, stream, id=id, others=others, rebuilds=rebuilds)
+        state, version, (page, *answers) = folded
+        loaded = LoadedState(state, version, replay, page, answers, generation)
+        return await self._cache_loaded(decider, stream, loaded, replay, rebuilds)
+
+    def _discard_snapshot(self, decider: Decider[Any, Any], stream: str, start: _Start) -> None:
+        """Discard the snapshot of a starting point that turned out to be invalid, if it has one."""
+        if start.snapshot is not None and decider.snapshots is not None:
+            self.snapshots.discard(decider.snapshots, stream)
+
+    async def _fold_pages(
+        self,
+        decider: Decider[Any, Any],
+        stream: str,
+        start: _Start,
+        replay: _Replay,
+        pages: Sequence[StreamPage],
+        *,
+        id: str,
+        others: Sequence[StreamQuery],
+    ) -> tuple[Any, int, Sequence[StreamPage]] | None:
+        """Apply a stream's events after `start`, page by page. `pages` has the results of the load's first request.
+
+        Return the state, its version, and the results of the last request. Return None if the stream was deleted
+        meanwhile, or if the log has lost records.
+        """
+        parts = self._parts
+        page = pages[0]
         state = start.state()
         version = start.version
         basis = page.basis
@@ -168,18 +196,25 @@ class StateLoader:
         while True:
             if events:
                 revealed = await parts.reveal(events)
-                state, version = evolve(decider, state, parts.codec.decode_many(revealed)), events[-1].version
+                state = evolve(decider, state, parts.codec.decode_many(revealed))
+                version = events[-1].version
                 replay.add(events, revealed)
             if version >= page.version:
-                break
+                return state, version, pages
             replay.trim(state, events)
-            page, *answers = await parts.log.read_streams([StreamQuery(stream, version, id=id), *others])
-            # Start over, because the events read so far may no longer be in the log.
+            pages = await parts.log.read_streams([StreamQuery(stream, version, id=id), *others])
+            page = pages[0]
             if page.basis != basis or page.version == DELETED_VERSION:
-                return await self.load(decider, stream, id=id, others=others, rebuilds=rebuilds)
-            require_next(parts, stream, version, events := list(page.events), page.version)
+                return None
+            events = list(page.events)
+            require_next(parts, stream, version, events, page.version)
 
-        loaded = LoadedState(state, version, replay, page, answers, generation)
+    async def _cache_loaded(
+        self, decider: Decider[Any, Any], stream: str, loaded: LoadedState, replay: _Replay, rebuilds: int | None
+    ) -> LoadedState:
+        """Cache a loaded state, or else its events. Return `loaded` with the cheapest way to rebuild the state."""
+        state = loaded.state
+        version = loaded.version
         self.snapshots.reached(decider, stream, version)
         if self.remember(decider, stream, state, version, loaded):
             return loaded._replace(rebuild=lambda: state)
@@ -187,7 +222,7 @@ class StateLoader:
             copies = [(await self.load_past(decider, stream, version, None))[0] for _ in range(rebuilds or 0)]
             return loaded._replace(rebuild=copies.pop)
         if len(replay.stored) == version:
-            self._events.put(stream, replay.stored, basis)
+            self._events.put(stream, replay.stored, loaded.page.basis)
         return loaded
 
     def _load_unchanged(

@@ -492,8 +492,21 @@ class PartitionWorker:
         elif problem := await self._deliveries.replay_problem(entry, has_begun=has_begun):
             await self.attempts.keep_parked(entry, problem)
             return
+        is_found, successor = await self._redeliver(entry, deliveries)
+        if not is_found:
+            await self._handling.discard(entry)
+            self.attempts.report_dropped(entry, "it was deleted, or this release does not handle it")
+        if successor is None:
+            await self.attempts.write(lambda: {entry.key: None})
+        if successor is None or successor.key != entry.key:
+            await self._backlog.release(entry)
+
+    async def _redeliver(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> tuple[bool, Parked | None]:
+        """Deliver or discard a failed (parked) event, and deliver the events that waited for it, until one fails.
+
+        Return whether the parked event was among `deliveries`, and the entry of the event that has failed now, if any.
+        """
         is_found = False
-        successor = None
         traces = ReplayedTraces(self.context)
         async for delivery in deliveries:
             subject = structs.replace(self._entry(delivery), holds_stream=entry.holds_stream)
@@ -513,12 +526,6 @@ class PartitionWorker:
             trace = await traces.of(delivery.stored)
             handle = partial(self._handle, delivery, trace)
             if not await self.attempts.deliver(subject, handle, replacing=entry, trace=trace):
-                await self._backlog.hold(successor := subject, delivery)
-                break
-        if not is_found:
-            await self._handling.discard(entry)
-            self.attempts.report_dropped(entry, "it was deleted, or this release does not handle it")
-        if successor is None:
-            await self.attempts.write(lambda: {entry.key: None})
-        if successor is None or successor.key != entry.key:
-            await self._backlog.release(entry)
+                await self._backlog.hold(subject, delivery)
+                return is_found, subject
+        return is_found, None

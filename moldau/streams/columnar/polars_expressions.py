@@ -130,25 +130,42 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     if isinstance(expr, ColumnFunctionExpr):
         return column_call(expr, [_compiled(operand, schema, only) for operand in expr.of], only)
     if isinstance(expr, LiteralExpr):
-        if kind.has_column and kind.family in ("list", "struct"):
-            return pl.lit(to_column("literal", kind, [expr.value])).first()
-        return pl.lit(to_cell(kind, expr.value), dtype=DTYPES[kind]) if kind.has_column else pl.lit(expr.value)
+        return _literal(expr.value, kind)
     assert isinstance(expr, OperationExpr)
-    name = expr.name
     first = _compiled(expr.of[0], schema, only)
-    if name == "when":
-        is_true = first.fill_null(False)
-        branches = [
-            pl.lit(None)
-            if is_null_literal(branch)
-            else _compiled(branch, schema, rows if only is None else only & rows)
-            for branch, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
-        ]
-        return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
+    if expr.name == "when":
+        return _when(expr, kind, first, schema, only)
     if _may_overflow(expr) and only is not None and not isinstance(expr.of[0], FieldExpr):
         first = pl.when(only).then(first)  # Set the unneeded rows to null, so that they cannot overflow.
-    if name in _BINARY:
+    if expr.name in _BINARY:
         return _binary(expr, kind, [first, _compiled(expr.of[1], schema, only)], schema)
+    return _method(expr, kind, first, schema, only)
+
+
+def _literal(value: Any, kind: FieldType) -> pl.Expr:
+    """Return a constant of the type `kind`."""
+    if not kind.has_column:
+        return pl.lit(value)
+    if kind.family in ("list", "struct"):
+        return pl.lit(to_column("literal", kind, [value])).first()
+    return pl.lit(to_cell(kind, value), dtype=DTYPES[kind])
+
+
+def _when(
+    expr: OperationExpr, kind: FieldType, condition: pl.Expr, schema: FieldTypes, only: pl.Expr | None
+) -> pl.Expr:
+    """Choose between the two branches of `when`. Each branch is compiled only for the rows that take it."""
+    is_true = condition.fill_null(False)
+    branches = []
+    for branch, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True):
+        needed = rows if only is None else only & rows
+        branches.append(pl.lit(None) if is_null_literal(branch) else _compiled(branch, schema, needed))
+    return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
+
+
+def _method(expr: OperationExpr, kind: FieldType, first: pl.Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
+    """Apply an operation that is written as a method, such as `cast` or `round`, to its compiled first operand."""
+    name = expr.name
     constants = [argument(expr, index) for index in range(1, len(expr.of))]
     if name in _METHODS:
         return _METHODS[name](first, *constants)  # type: ignore[no-any-return]

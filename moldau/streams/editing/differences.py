@@ -411,17 +411,27 @@ class Comparison:
             return Difference(Severity.UNUSABLE, f"its topic {deleted[0]} was deleted")
         if not old.shape:
             return _UNKNOWN if has_read else None
-        if old.shape != new.shape and (what := aggregation_of(stage.step)):
-            edit = ColumnEdit(stage, what, old, new)
-            emits_each = isinstance(stage.what, DynamicWindowNode) and what.group.emits_each
-            has_queue = emits_each and self._may_hold_records(name)
-            if refusal := edit.refusal(self.graph, lambda: has_queue or self.has_unread_records([stage.repartition])):
-                return Difference(Severity.UNUSABLE, refusal)
-            self.column_edits[stage.step] = edit
-        elif old.shape != new.shape:
-            return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program needs {new.shape}")
+        if old.shape != new.shape and (difference := self._of_new_shape(stage, old, new)):
+            return difference
         if not self._consumed:
             return None
+        return self._of_stored_rows(stage, old, new) or self._of_logic(stage, old, new)
+
+    def _of_new_shape(self, stage: Stage, old: StoredStage, new: StoredStage) -> Difference | None:
+        """Return why a stage cannot keep state of another shape. If it can, add the edit to `column_edits`."""
+        what = aggregation_of(stage.step)
+        if not what:
+            return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program needs {new.shape}")
+        edit = ColumnEdit(stage, what, old, new)
+        emits_each = isinstance(stage.what, DynamicWindowNode) and what.group.emits_each
+        has_queue = emits_each and self._may_hold_records(stage.step.label)
+        if refusal := edit.refusal(self.graph, lambda: has_queue or self.has_unread_records([stage.repartition])):
+            return Difference(Severity.UNUSABLE, refusal)
+        self.column_edits[stage.step] = edit
+        return None
+
+    def _of_stored_rows(self, stage: Stage, old: StoredStage, new: StoredStage) -> Difference | None:
+        """Return why a stage's stored rows do not fit the program's fields, types or inputs, or None if they fit."""
         if old.lacks(new.fields):
             return Difference(Severity.UNUSABLE, "later steps read fields that it has not stored")
         remembered = self.graph.remembered_inputs(stage.step)
@@ -429,8 +439,7 @@ class Comparison:
         if recreated := self._recreated.intersection(map(topic_read_by, sources)):
             reason = f"it was computed from topic {min(recreated)}, which was deleted and created again"
             return Difference(Severity.MEANING, reason, "it mixes the results of the deleted and the new topic")
-        is_query_edited = old.query not in ("", new.query) and bool(new.query)
-        if old.meaning != new.meaning and is_query_edited:
+        if old.meaning != new.meaning and _is_query_edited(old, new):
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
         retyped = [field for field, kind in old.column_types.items() if not _fits(kind, new.column_types.get(field))]
         if retyped and old.logic != new.logic:  # The stored values could not be compared with values of the new type.
@@ -440,15 +449,19 @@ class Comparison:
         if old.meaning != new.meaning:
             loss = self._loss_after_table(remembered)
             return Difference(Severity.MEANING, "an upstream step, function, type or topic has changed", loss)
-        if remembered != self.graph.inputs[stage.step]:
+        return None
+
+    def _of_logic(self, stage: Stage, old: StoredStage, new: StoredStage) -> Difference | None:
+        """Return how the code that computes a stage differs, given that the stage's stored rows still fit."""
+        if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self.has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
-        if old.logic != new.logic and is_query_edited and self._may_have_moved(old.query, new.query):
+        if old.logic != new.logic and _is_query_edited(old, new) and self._may_have_moved(old.query, new.query):
             reason = "its query has changed, and its state may belong to another input or query"
             return Difference(Severity.UNUSABLE, reason)
         # A mixture of old and new state would be wrong for both versions of the query.
-        if old.logic != new.logic and name in self.graph.plan.sql_stages:
+        if old.logic != new.logic and stage.step.label in self.graph.plan.sql_stages:
             reason = "its query, or a table, schema or function that it reads, has changed"
             has_clock = any(isinstance(step.what, ClockFilterNode) for step in self.graph.before([stage.step]))
             return Difference(Severity.MEANING, reason, _OLD_CLOCK_QUERY if has_clock else _OLD_QUERY)
@@ -631,6 +644,11 @@ def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
     severity = Severity.MEANING if stores_topic_rows(step, or_versions=True) else Severity.UNUSABLE
     return Difference(severity, "its stored columns have changed", loss)
+
+
+def _is_query_edited(old: StoredStage, new: StoredStage) -> bool:
+    """Return whether both versions of a stage have the fingerprint of a SQL query, and these differ."""
+    return old.query not in ("", new.query) and bool(new.query)
 
 
 def _fits(old: str, new: str | None) -> bool:

@@ -65,15 +65,7 @@ class ProgramEditor:
             logger.warning("output %r: %s. To get all rows, write to a new topic and rebuild", topic, DOWNGRADED)
         decision = Decision(first, storage, mode, resources)
         check_held_output(first, storage, decision.rebuild.scope if decision.rebuild else None)
-        if keeps and first.has_lost_offsets():
-            _warn_of_repartitioned_records(self.graph.plan, storage)
-        if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
-            logger.info("no step needs a rebuild")
-        if keeps and decision.rebuild is not None and (losses := kept_losses(first)):
-            logger.warning("because of --keep-state, %s", losses)
-        kept = first.graph.stages.keys() - (decision.rebuild.scope.replaced if decision.rebuild else ())
-        for step in filter(first.has_outdated_calls, kept):
-            logger.warning("step %r: any records that wait in it were produced by the old code", step.label)
+        self._log_decision(first, decision, storage, mode)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
             # Make sure that the program's earlier version has stopped, because it cannot read rows with the new
@@ -92,15 +84,7 @@ class ProgramEditor:
         self.graph.plan.use_layouts(manifest.layouts)
         self.graph.plan.output_epochs = manifest.output_epochs
         _log_removals(first)
-        if first.saved is None and not first.progress:
-            _warn_of_earlier_rows(self.graph, storage)
-        for topic in first.edited_streams:
-            logger.warning("output %r: %s", topic, EDITED_STREAM)
-        for topic in () if keeps else comparison.recreated_outputs:
-            logger.warning("output %r: %s. --rebuild writes the rows again", topic, RECREATED.reason)
-        for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
-            if len(self.graph.table_sinks(topic)) > 1:
-                logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
+        self._warn_of_outputs(first, comparison, storage, keeps=keeps)
         if moved := comparison.moved_inputs:
             logger.warning(
                 "the offsets of %s were set by hand. If they were moved back, the state counts records twice: repair "
@@ -108,6 +92,34 @@ class ProgramEditor:
                 ", ".join(moved),
             )
         return manifest
+
+    def _log_decision(self, first: Comparison, decision: Decision, storage: ProgramStorage, mode: OnEdit) -> None:
+        """Log what follows for the state that is kept, before any rebuild runs."""
+        keeps = mode is OnEdit.KEEP_STATE
+        if keeps and first.has_lost_offsets():
+            _warn_of_repartitioned_records(self.graph.plan, storage)
+        if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
+            logger.info("no step needs a rebuild")
+        if keeps and decision.rebuild is not None and (losses := kept_losses(first)):
+            logger.warning("because of --keep-state, %s", losses)
+        kept = first.graph.stages.keys() - (decision.rebuild.scope.replaced if decision.rebuild else ())
+        for step in filter(first.has_outdated_calls, kept):
+            logger.warning("step %r: any records that wait in it were produced by the old code", step.label)
+
+    def _warn_of_outputs(self, first: Comparison, last: Comparison, storage: ProgramStorage, *, keeps: bool) -> None:
+        """Warn about outputs that may have old rows, or lack rows.
+
+        `first` is the comparison from before any rebuild, and `last` is the one after it.
+        """
+        if first.saved is None and not first.progress:
+            _warn_of_earlier_rows(self.graph, storage)
+        for topic in first.edited_streams:
+            logger.warning("output %r: %s", topic, EDITED_STREAM)
+        for topic in () if keeps else last.recreated_outputs:
+            logger.warning("output %r: %s. --rebuild writes the rows again", topic, RECREATED.reason)
+        for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
+            if len(self.graph.table_sinks(topic)) > 1:
+                logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
 
     def distrust(self, storage: ProgramStorage, name: str) -> None:
         """Record that the state of step `name` and of later steps does not fit the code, and needs a rebuild.

@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import cache, partial
 from typing import Any, get_origin
@@ -287,14 +287,9 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     option changes no fingerprint.
     """
     text = partial(_text, ignored=ignored, takes=takes)
-    if isinstance(value, ColumnFunctionExpr):
-        return f"{value.name}{text([value.function, value.kind, value.of])}"
-    if isinstance(value, OperationExpr):
-        return f"{value.name}{text(value.of)}"
-    # Sort the values of an `is_in` list, because they often come from a set, whose order varies.
-    if isinstance(value, LiteralExpr) and isinstance(value.value, tuple):
-        return text(sorted(map(repr, value.value)))
-    if value is None or isinstance(value, str | bytes | int | float | Expr):
+    if isinstance(value, Expr):
+        return _expression_text(value, text)
+    if value is None or isinstance(value, str | bytes | int | float):
         return repr(value)
     if isinstance(value, Step):
         return f"<moldau name {value.label}>"
@@ -309,15 +304,32 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     if isinstance(value, type) or get_origin(value) is not None:
         return type_fingerprint(value)
     if dataclasses.is_dataclass(value) and type(value).__module__.startswith("moldau."):
-        fields = [field for field in dataclasses.fields(value) if field.name not in ignored]
-        texts = {field.name: text(getattr(value, field.name)) for field in fields}
-        if isinstance(value, AggregationNode | JoinNode | OperatorNode):
-            texts["name"] = repr(f"<moldau name {value.name}>")
-        if isinstance(value, FinalResultsNode):
-            texts["reader"] = repr(f"<moldau reader {value.name}>")
-        defaults = {field.name: text(field.default) for field in fields if field.default is not dataclasses.MISSING}
-        return f"{type(value).__name__}{sorted(texts.items() - defaults.items())}"
+        return _node_text(value, ignored, text)
     return function_fingerprint(value, takes=takes)
+
+
+def _expression_text(expr: Expr, text: Callable[[Any], str]) -> str:
+    """Return the stable text of an expression. `text` returns the text of its parts."""
+    if isinstance(expr, ColumnFunctionExpr):
+        return f"{expr.name}{text([expr.function, expr.kind, expr.of])}"
+    if isinstance(expr, OperationExpr):
+        return f"{expr.name}[{','.join(map(text, expr.of))}]"
+    # Sort the values of an `is_in` list, because they often come from a set, whose order varies.
+    if isinstance(expr, LiteralExpr) and isinstance(expr.value, tuple):
+        return text(sorted(map(repr, expr.value)))
+    return repr(expr)
+
+
+def _node_text(node: Any, ignored: frozenset[str], text: Callable[[Any], str]) -> str:
+    """Return the stable text of one of Moldau's dataclasses, without ignored fields and fields with their default."""
+    fields = [field for field in dataclasses.fields(node) if field.name not in ignored]
+    texts = {field.name: text(getattr(node, field.name)) for field in fields}
+    if isinstance(node, AggregationNode | JoinNode | OperatorNode):
+        texts["name"] = repr(f"<moldau name {node.name}>")
+    if isinstance(node, FinalResultsNode):
+        texts["reader"] = repr(f"<moldau reader {node.name}>")
+    defaults = {field.name: text(field.default) for field in fields if field.default is not dataclasses.MISSING}
+    return f"{type(node).__name__}{sorted(texts.items() - defaults.items())}"
 
 
 def _digest(texts: list[str]) -> str:

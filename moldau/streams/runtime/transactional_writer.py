@@ -208,6 +208,7 @@ class TransactionalWriter:
         An earlier attempt may have sent this record in a batch that the broker rejected. The record is then sent in a
         batch of its own, to find out whether it caused the rejection.
         """
+        # This runs for each record, so the common path stays in one function. Only the rare cases have helpers.
         self.counts[topic] += 1
         if topic not in self._timestamps:
             self._timestamps[topic] = timestamp
@@ -216,9 +217,7 @@ class TransactionalWriter:
         suspect = None
         if self._refusals.suspects and (record := fingerprint(topic, key, value)) in self._refusals.suspects:
             suspect = with_headers(record, headers)
-            if reason := self._refusals.reason(suspect, timestamp):
-                raise self._rejected(topic, reason)
-            self._flush()
+            self._isolate(topic, suspect, timestamp)
         size = _WRITE_BYTES + len(key or b"") + len(value or b"")
         try:
             if not self.in_transaction:
@@ -240,19 +239,36 @@ class TransactionalWriter:
                         self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0)
                     break
                 except BufferError:
-                    with unwrap_fatal_errors():
-                        self._producer.flush(0.1)
+                    self._wait_for_room()
         except KafkaException as error:
-            if error.args[0].code() in PERMANENT:
-                raise self._rejected(topic, error.args[0].str()) from error
-            if error.args[0].code() == KafkaError._STATE:
-                raise WriteFailed("an earlier write of the transaction has failed") from error
-            raise WriteFailed(f"{topic}: {error.args[0].str()}") from error
+            raise self._write_error(topic, error.args[0]) from error
         self._size += size
         if self._size < self._repeatable_bytes:
             self._writes.append(((topic, key, value, timestamp, partition, headers, written),))
         if suspect is not None:
             self._flush(suspect, timestamp)
+
+    def _isolate(self, topic: str, suspect: int, timestamp: int | None) -> None:
+        """Flush the producer, so that the record with the fingerprint `suspect` gets a batch of its own.
+
+        Raise Unwritable if the broker has already rejected that record.
+        """
+        if reason := self._refusals.reason(suspect, timestamp):
+            raise self._rejected(topic, reason)
+        self._flush()
+
+    def _wait_for_room(self) -> None:
+        """Let the producer send some records, because its queue is full."""
+        with unwrap_fatal_errors():
+            self._producer.flush(0.1)
+
+    def _write_error(self, topic: str, error: KafkaError) -> Unwritable | WriteFailed:
+        """Return the exception to raise for a record that librdkafka did not accept."""
+        if error.code() in PERMANENT:
+            return self._rejected(topic, error.str())
+        if error.code() == KafkaError._STATE:
+            return WriteFailed("an earlier write of the transaction has failed")
+        return WriteFailed(f"{topic}: {error.str()}")
 
     def write_changes(
         self, topic: str, partition: int, keys: ByteStrings, values: ByteStrings, written: OffsetCallback | None
