@@ -31,6 +31,7 @@ from moldau.client.declarative.items import (
     TENANT_KINDS,
     TOPIC,
     USER,
+    DeclaredState,
     ItemKey,
     ItemValue,
     TenantState,
@@ -216,27 +217,14 @@ def _compare(
     connect: str | None,
 ) -> tuple[ApplyPlan, Applier]:
     """Compare the files with the cluster and print the changes. Return the plan and its applier."""
-    wanted = read(paths, strimzi_cluster)
-    if replicas_max is not None:
-        wanted.limit_replicas(replicas_max)
-    for note in wanted.notes:
-        message(note)
-    if prune and wanted.empty:
-        raise CliError(
-            f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
-            hint="to confirm, delete the file, or replace its content with {} (YAML, JSON) or topics = {} (TOML)",
-        )
+    wanted = _read_files(paths, strimzi_cluster, replicas_max, prune=prune)
     cluster = Admin(connection)
     ledger = Ledger(connection, cluster, own)
     if prune:
         ledger.load()
     kinds = {key.kind for key in wanted.items}
     if CONNECTOR in kinds:
-        connect = connect or platform_url("connect")
-    if CONNECTOR in kinds and connect is None:
-        raise CliError(
-            "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE
-        )
+        connect = _required_connect_url(connect)
     client = _connect_client(connect, connection)
     if prune:
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
@@ -251,12 +239,7 @@ def _compare(
     apply_plan = plan(wanted.items, current, ours, new_passwords=new_passwords)
     if apply_plan.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(apply_plan.problems))
-    for difference in apply_plan.skipped:
-        message(f"skipped: {difference}")
-    for note in apply_plan.notes:
-        message(f"note: {note}")
-    for change in apply_plan.changes:
-        click.echo(f"{change.sign} {change.text}")
+    _print_plan(apply_plan)
     applier = Applier(connection, cluster, ledger, client, delete_with_note)
     warnings = applier.warnings(apply_plan.changes)
     if not new_passwords:
@@ -264,6 +247,43 @@ def _compare(
     for warning in warnings:
         message(warning)
     return apply_plan, applier
+
+
+def _read_files(
+    paths: tuple[str, ...], strimzi_cluster: str, replicas_max: int | None, *, prune: bool
+) -> DeclaredState:
+    """Read the declared items and print the notes about them. With `prune`, raise CliError if a file is empty."""
+    wanted = read(paths, strimzi_cluster)
+    if replicas_max is not None:
+        wanted.limit_replicas(replicas_max)
+    for note in wanted.notes:
+        message(note)
+    if prune and wanted.empty:
+        raise CliError(
+            f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
+            hint="to confirm, delete the file, or replace its content with {} (YAML, JSON) or topics = {} (TOML)",
+        )
+    return wanted
+
+
+def _required_connect_url(given: str | None) -> str:
+    """Return the URL of the worker for the declared connectors. Raise CliError if there is none."""
+    url = given or platform_url("connect")
+    if url is None:
+        raise CliError(
+            "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE
+        )
+    return url
+
+
+def _print_plan(apply_plan: ApplyPlan) -> None:
+    """Print a plan's skipped differences, its notes and its changes."""
+    for difference in apply_plan.skipped:
+        message(f"skipped: {difference}")
+    for note in apply_plan.notes:
+        message(f"note: {note}")
+    for change in apply_plan.changes:
+        click.echo(f"{change.sign} {change.text}")
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -236,6 +236,22 @@ def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSe
     return max(candidates, key=lambda security: (len(security.listeners), not security.unreadable))
 
 
+@dataclass(slots=True, kw_only=True)
+class _LeavingNode:
+    """What `leave` currently knows about the node that it removes."""
+
+    id: int
+    is_voter: bool
+    is_running: bool
+    ends_itself: bool  # whether the node can shut down by itself
+    auto_joins: bool
+
+    @property
+    def stays_voter(self) -> bool:
+        """Whether the node remains a voter until an operator stops it, because it would join again at once."""
+        return self.auto_joins and not self.ends_itself
+
+
 @click.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
 @click.option("--throttle", "rate", type=RATE, help="Limit the copying to this many bytes per second, such as 50MB.")
@@ -269,13 +285,18 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     running = members.brokers.keys() - members.away
     settings = _settings_of(admin, node) if node in running else {}
     others = running - {node}  # once the node shuts down, the remaining requests must go to these brokers
-    ends_itself = LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others)
-    stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
-    if node in voters:
+    leaving = _LeavingNode(
+        id=node,
+        is_voter=node in voters,
+        is_running=node in running,
+        ends_itself=LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others),
+        auto_joins=settings.get(AUTO_JOIN) == "true",
+    )
+    if leaving.is_voter:
         if problem := static_quorum_problem(members.levels):
             raise CliError(problem, hint=f"upgrade, and {AGAIN}; on Moldau, only a majority of controllers must be up")
-        _check_voter_removal(state, node, stays_voter=stays_voter)
-    if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
+        _check_voter_removal(state, node, stays_voter=leaving.stays_voter)
+    if leaving.is_running and (leaving.ends_itself or leaving.is_voter) and sys.stdin.isatty():
         # Ask only on a terminal. Earlier releases needed no --yes for a node without partitions, and existing scripts
         # must keep working.
         count = len(replicas_on(admin, node))
@@ -283,43 +304,67 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         confirm(f"Remove the running node {node} from the cluster{partitions}?", yes=yes)
         yes = True
     drain(connection, admin, node, yes=yes, rate=rate)
-    if node in running and node in nodes(connection).away:
+    if leaving.is_running and node in nodes(connection).away:
         message(f"node {node} has stopped in the meantime")
-        running = others
-        ends_itself = False
-    if ends_itself and node in voters:  # check the quorum again before the node is told to leave
-        _check_voter_removal(_confirmed_quorum(connection, node), node)
-    if ends_itself and not _request_departure(connection, node):
-        message(f"node {node} cannot shut down by itself, because the active controller does not support that")
-        ends_itself = False
-        stays_voter = settings.get(AUTO_JOIN) == "true"
-        if node in voters:
-            _check_voter_removal(quorum(connection), node, stays_voter=stays_voter)
-    if node in running and not ends_itself:
-        if node in voters and not stays_voter:
-            _remove_voter(connection, node)
-            _wait_until_observer(connection, node)
-        message(f"node {node} has been drained: stop it, then run this command again")
+        leaving.is_running = False
+        leaving.ends_itself = False
+    if leaving.ends_itself:
+        _ask_to_shut_down(connection, leaving)
+    if leaving.is_running and not leaving.ends_itself:
+        _prepare_manual_stop(connection, leaving)
         return
     message(f"node {node} has been drained")
-    if ends_itself:
+    outlook = _remove_drained(connection, leaving, members, state, others)
+    message(f"node {node} has left the cluster: {outlook}")
+
+
+def _ask_to_shut_down(connection: Connection, node: _LeavingNode) -> None:
+    """Tell a drained node to leave, or clear its `ends_itself` if the active controller does not support that.
+
+    Raise CliError if the controllers would have no majority without the node.
+    """
+    if node.is_voter:  # check the quorum again before the node is told to leave
+        _check_voter_removal(_confirmed_quorum(connection, node.id), node.id)
+    if _request_departure(connection, node.id):
+        return
+    message(f"node {node.id} cannot shut down by itself, because the active controller does not support that")
+    node.ends_itself = False
+    if node.is_voter:
+        _check_voter_removal(quorum(connection), node.id, stays_voter=node.stays_voter)
+
+
+def _prepare_manual_stop(connection: Connection, node: _LeavingNode) -> None:
+    """Remove a drained, running node from the voters if possible, and ask the operator to stop it."""
+    if node.is_voter and not node.stays_voter:
+        _remove_voter(connection, node.id)
+        _wait_until_observer(connection, node.id)
+    message(f"node {node.id} has been drained: stop it, then run this command again")
+
+
+def _remove_drained(
+    connection: Connection, node: _LeavingNode, members: ClusterNodes, state: QuorumInfo, others: set[int]
+) -> str:
+    """Remove a drained node from the voters and brokers, and return a text that says what happens to it next.
+
+    `members` and `state` describe the cluster before the drain. `others` has the ids of the other running brokers.
+    """
+    if node.ends_itself:
         servers = ",".join(join_address(*members.brokers[id]) for id in sorted(others))
         connection = connection.with_settings({"bootstrap.servers": servers})
-    is_recorded = ends_itself or _record_departure(connection, node)
-    if _remove_voter(connection, node) and ends_itself:
-        _wait_until_observer(connection, node)
-    if node in members.brokers:
-        _unregister(connection, node)
-        _warn_about_cordon(connection, node, others)
-    elif node in voters and node not in state.silent_voters:
-        _check_stays_out(connection, node)
-    if ends_itself:
-        outlook = "it shuts down by itself"
-    elif is_recorded and node in members.brokers and _rejects_return(connection, node):
-        outlook = "the cluster will reject it if it is started again"
-    else:
-        outlook = "keep it stopped, or it may join again"
-    message(f"node {node} has left the cluster: {outlook}")
+    is_recorded = node.ends_itself or _record_departure(connection, node.id)
+    if _remove_voter(connection, node.id) and node.ends_itself:
+        _wait_until_observer(connection, node.id)
+    is_broker = node.id in members.brokers
+    if is_broker:
+        _unregister(connection, node.id)
+        _warn_about_cordon(connection, node.id, others)
+    elif node.is_voter and node.id not in state.silent_voters:
+        _check_stays_out(connection, node.id)
+    if node.ends_itself:
+        return "it shuts down by itself"
+    if is_recorded and is_broker and _rejects_return(connection, node.id):
+        return "the cluster will reject it if it is started again"
+    return "keep it stopped, or it may join again"
 
 
 def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = False) -> None:

@@ -7,6 +7,7 @@ import os
 import time
 import traceback
 from contextlib import AsyncExitStack, ExitStack, closing
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 import click
@@ -22,7 +23,7 @@ from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
 from moldau.client.pipeline.reports import ProjectionReport
 from moldau.core.base.errors import MoldauError
-from moldau.eventstore import EventsLost, Progress, Projection
+from moldau.eventstore import EventsLost, Progress, Projection, Store
 from moldau.eventstore.projections.projection_status import ProjectionStatus
 from moldau.worker.failures import LastFailure, caused_by, record_of
 from moldau.worker.listener import ListenerSecurity, open_listener
@@ -72,8 +73,6 @@ def project(
     Example:
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
-    from moldau.cli.common.readiness import notify_ready, notify_until_running
-
     start_part_log()
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
@@ -89,48 +88,9 @@ def project(
     status.last_failure = last_failure
     set_up_logging("moldau.eventstore")  # its INFO records tell when a new version of the view goes live
     tracer = tracer_from_environment("moldau-eventstore")
-    printer = _ProgressPrinter()
-
-    async def run_view() -> None:
-        """Run the projection. With --rebuild-if-lost, start again from the first event if events were lost."""
-        try:
-            await view.run(stores, database, progress=printer, status=status, **modes)
-        except EventsLost:
-            if not rebuild_if_lost:
-                raise
-            message(f"{view.name} was built from events that no longer exist: rebuilding it from the first event")
-            await view.run(stores, database, progress=printer, status=status, **(modes | {"rebuild": True}))
-
-    async def work() -> None:
-        """Open the stores and run the projection. Report a handler's exception as a CliError."""
-        async with AsyncExitStack() as opened:
-            for events in stores:
-                events.tracer = tracer
-                await opened.enter_async_context(events)
-            notify_until_running(status.report)
-            notify_ready()
-            following = asyncio.create_task(status.follow_end(*stores)) if http else None
-            try:
-                await run_view()
-            except MoldauError:
-                raise
-            except Exception as error:  # noqa: BLE001 - raised by the user's handler
-                if os.environ.get(TRACEBACK):
-                    traceback.print_exception(error)
-                where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
-                # Hide the exception's text if a store has personal data. The text is stored and served over HTTP, and
-                # SQLAlchemy's errors quote their parameters.
-                is_private = any(events.parts.privacy is not None for events in stores)
-                text = "(no message: it may quote personal values)" if is_private else error
-                failure = CliError(
-                    f"{where}: {type(error).__name__}: {text}",
-                    hint=f"fix the handler and run again to resume at this event. {TRACEBACK}=1 shows more",
-                )
-                raise caused_by(failure, record_of(error)) from None
-            finally:
-                if following is not None:
-                    following.cancel()
-
+    for events in stores:
+        events.tracer = tracer
+    runner = _ProjectionRunner(view, stores, database, status, modes, rebuild_if_lost, _ProgressPrinter())
     with ExitStack() as stack:
         if tracer is not None:
             stack.callback(tracer.close)
@@ -140,13 +100,75 @@ def project(
             stack.enter_context(closing(listener)).start()
             message(f"{view.name} reports its status at {listener.url}/status")
         with last_failure.recording(status.report):
-            run_until_signal(work())
+            run_until_signal(runner.run(follows_end=bool(http)))
         last_failure.forget()
     message(f"{view.name}: events read {status.report().events}")
     if count := status.report().parked:
         hint = f"`moldau eventstore view parked {projection} --database URL` lists these events"
         raise CliError(f"{view.name} has reached the end; parked or held events: {count:,}", hint=hint)
     message(f"{view.name} is up to date")
+
+
+@dataclass(frozen=True, slots=True)
+class _ProjectionRunner:
+    """Runs a projection for `project`. `modes` has the command's flags that `Projection.run` takes."""
+
+    view: Projection
+    stores: list[Store]
+    database: str
+    status: ProjectionStatus
+    modes: dict[str, bool]
+    rebuild_if_lost: bool
+    printer: _ProgressPrinter
+
+    async def run(self, *, follows_end: bool) -> None:
+        """Open the stores and run the projection. Report a handler's exception as a CliError.
+
+        With `follows_end`, the status also tracks the end offsets of the stores.
+        """
+        from moldau.cli.common.readiness import notify_ready, notify_until_running
+
+        async with AsyncExitStack() as opened:
+            for events in self.stores:
+                await opened.enter_async_context(events)
+            notify_until_running(self.status.report)
+            notify_ready()
+            following = asyncio.create_task(self.status.follow_end(*self.stores)) if follows_end else None
+            try:
+                await self._run_view()
+            except MoldauError:
+                raise
+            except Exception as error:  # noqa: BLE001 - raised by the user's handler
+                if os.environ.get(TRACEBACK):
+                    traceback.print_exception(error)
+                raise caused_by(self._handler_failure(error), record_of(error)) from None
+            finally:
+                if following is not None:
+                    following.cancel()
+
+    async def _run_view(self) -> None:
+        """Run the projection. With --rebuild-if-lost, start again from the first event if events were lost."""
+        view = self.view
+        try:
+            await view.run(self.stores, self.database, progress=self.printer, status=self.status, **self.modes)
+        except EventsLost:
+            if not self.rebuild_if_lost:
+                raise
+            message(f"{view.name} was built from events that no longer exist: rebuilding it from the first event")
+            modes = self.modes | {"rebuild": True}
+            await view.run(self.stores, self.database, progress=self.printer, status=self.status, **modes)
+
+    def _handler_failure(self, error: Exception) -> CliError:
+        """Return the error to report for an exception from the user's handler."""
+        where = ", ".join(getattr(error, "__notes__", [f"projection {self.view.name}"]))
+        # Hide the exception's text if a store has personal data. The text is stored and served over HTTP, and
+        # SQLAlchemy's errors quote their parameters.
+        is_private = any(events.parts.privacy is not None for events in self.stores)
+        text = "(no message: it may quote personal values)" if is_private else error
+        return CliError(
+            f"{where}: {type(error).__name__}: {text}",
+            hint=f"fix the handler and run again to resume at this event. {TRACEBACK}=1 shows more",
+        )
 
 
 @click.group("view")

@@ -118,31 +118,79 @@ def prepare_directories(
     if len(set(directories)) < len(directories):
         raise ConfigError(f"log.dirs lists a directory twice: {', '.join(directories)}")
     metadata_directory = metadata_directory or directories[0]
-    properties: dict[str, MetaProperties | None] = {}
-    problems: dict[str, str] = {}
-    for path in dict.fromkeys([metadata_directory, *directories]):
-        try:
-            properties[path] = _read_meta_properties(formatter.files, path)
-        except LogDirFailure as error:
-            if path == metadata_directory:
-                raise
-            problems[path] = str(error)
+    properties, problems = _read_directories(formatter.files, directories, metadata_directory)
     _check_owners(properties, node_id, cluster_id, metadata_directory)
     _check_metadata(formatter.files, properties, metadata_directory)
     if properties[metadata_directory] is None and formatter.forbidden:
         raise StorageError(f"{metadata_directory} is empty: is its disk mounted? {formatter.forbidden}")
+    chosen = cluster_id or _stored_or_new_cluster_id(formatter, properties, metadata_directory)
+    ids, format_problems = _format_new_directories(formatter, properties, node_id, chosen, metadata_directory)
+    problems |= format_problems
+    if all(path in problems for path in directories):
+        raise StorageError("no log dir can be used: " + "; ".join(problems.values()))
+    return StorageIdentity(
+        chosen,
+        node_id,
+        tuple(ids.get(path, ZERO_UUID) for path in directories),
+        tuple(problems.get(path, "") for path in directories),
+        ids[metadata_directory],
+    )
+
+
+def _read_directories(
+    files: Files, directories: Sequence[str], metadata_directory: str
+) -> tuple[dict[str, MetaProperties | None], dict[str, str]]:
+    """Return the properties of each readable directory, and an error message for each failed one.
+
+    A new directory has None. Raise LogDirFailure if the metadata directory has failed.
+    """
+    properties: dict[str, MetaProperties | None] = {}
+    problems: dict[str, str] = {}
+    for path in dict.fromkeys([metadata_directory, *directories]):
+        try:
+            properties[path] = _read_meta_properties(files, path)
+        except LogDirFailure as error:
+            if path == metadata_directory:
+                raise
+            problems[path] = str(error)
+    return properties, problems
+
+
+def _stored_or_new_cluster_id(
+    formatter: StorageFormatter, properties: Mapping[str, MetaProperties | None], metadata_directory: str
+) -> str:
+    """Return the cluster id of the formatted directories, or a random id if the node starts its own quorum.
+
+    Raise ConfigError for a new node of a multi-node cluster.
+    """
     owner = next((meta.cluster_id for meta in properties.values() if meta is not None), "")
-    if not cluster_id and not owner and formatter.endpoint is None:
+    if owner:
+        return owner
+    if formatter.endpoint is None:
         raise ConfigError(
             f"{metadata_directory} is new, and this node belongs to a multi-node cluster: set moldau.cluster.id to "
             "the same id on every node (`moldau storage random-uuid` generates one)"
         )
-    chosen = cluster_id or owner or uuid_text(random_uuid(formatter.random(16)))
+    return uuid_text(random_uuid(formatter.random(16)))
+
+
+def _format_new_directories(
+    formatter: StorageFormatter,
+    properties: Mapping[str, MetaProperties | None],
+    node_id: int,
+    cluster_id: str,
+    metadata_directory: str,
+) -> tuple[dict[str, bytes], dict[str, str]]:
+    """Format the directories that have no id yet. Return each usable directory's id, and each failed one's error.
+
+    Raise LogDirFailure if the metadata directory has failed. Raise ConfigError if two directories have the same id.
+    """
+    problems: dict[str, str] = {}
     ids: dict[str, bytes] = {}
     for path, meta in properties.items():
         if meta is None or meta.directory_id == ZERO_UUID:
             is_new = meta is None and path == metadata_directory
-            meta = MetaProperties(chosen, node_id, formatter.new_id(node_id, of_metadata=is_new))
+            meta = MetaProperties(cluster_id, node_id, formatter.new_id(node_id, of_metadata=is_new))
             try:
                 _format(formatter, path, meta, with_metadata=is_new)
             except LogDirFailure as error:
@@ -153,15 +201,7 @@ def prepare_directories(
         if meta.directory_id in ids.values():
             raise ConfigError(f"{path} has the same directory id as another log dir: one is a copy of the other")
         ids[path] = meta.directory_id
-    if all(path in problems for path in directories):
-        raise StorageError("no log dir can be used: " + "; ".join(problems.values()))
-    return StorageIdentity(
-        chosen,
-        node_id,
-        tuple(ids.get(path, ZERO_UUID) for path in directories),
-        tuple(problems.get(path, "") for path in directories),
-        ids[metadata_directory],
-    )
+    return ids, problems
 
 
 def _check_owners(properties: Mapping[str, MetaProperties | None], node_id: int, cluster_id: str, first: str) -> None:

@@ -242,15 +242,10 @@ class QuorumFetcher:
         quorum = self._quorum
         raft = quorum.raft
         if isinstance(response, AddRaftVoterResponse | RemoveRaftVoterResponse):
-            if response.error_code:
-                self._join_problem = response.error_message or ErrorCode(response.error_code).name
-                log.info("not a voter yet: %s", self._join_problem)
+            self._take_voter_change(response)
             return True
-        # Ignore the leader that this response names, because the next fetch notices a change of leader.
         if isinstance(response, UpdateRaftVoterResponse):
-            self._introduced = response.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
-            if response.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
-                self._update_due_ms = now_ms + RETRY_MS
+            self._take_voter_update(response, now_ms)
             return True
         leadership = None if response.error_code else raft_messages.leadership_of(response, quorum.nodes.listener)
         if leadership is None:
@@ -265,6 +260,26 @@ class QuorumFetcher:
         partition = raft_messages.partition_of(response)
         if leadership.epoch != quorum.epoch or raft.role is not RaftRole.FOLLOWER:
             return False
+        if not self._take_partition(partition, leadership.leader_id):
+            return False
+        raft.fetched(now_ms)
+        return True
+
+    def _take_voter_change(self, response: AddRaftVoterResponse | RemoveRaftVoterResponse) -> None:
+        """Log and remember the leader's reason, if it has rejected a change of the voter set."""
+        if response.error_code:
+            self._join_problem = response.error_message or ErrorCode(response.error_code).name
+            log.info("not a voter yet: %s", self._join_problem)
+
+    def _take_voter_update(self, response: UpdateRaftVoterResponse, now_ms: int) -> None:
+        """Record whether the leader has this voter's endpoints, and retry soon if the leader was busy."""
+        # Ignore the leader that this response names, because the next fetch notices a change of leader.
+        self._introduced = response.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
+        if response.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
+            self._update_due_ms = now_ms + RETRY_MS
+
+    def _take_partition(self, partition: Any, leader_id: int) -> bool:
+        """Apply the records or the piece of a snapshot that the leader has sent. Return False if that fails."""
         try:
             if hasattr(partition, "unaligned_records"):
                 self._take_snapshot(partition)
@@ -277,10 +292,9 @@ class QuorumFetcher:
                 self._watermark = partition.high_watermark
         except (CorruptData, OSError) as error:
             if not self._failures:  # log only the first failure, because retries are frequent
-                log.error("the metadata that node %d sent cannot be appended: %s", leadership.leader_id, error)
+                log.error("the metadata that node %d sent cannot be appended: %s", leader_id, error)
             self._snapshot = None
             return False
-        raft.fetched(now_ms)
         return True
 
     def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:

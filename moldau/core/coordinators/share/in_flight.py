@@ -194,15 +194,23 @@ class InFlightRecords:
             chosen += self._choose_new(demand, batches, left)
         for batch in batches:
             if batch.is_aborted:
-                for run in self._isolate(batch.first, batch.last):
-                    if run.state == AVAILABLE:
-                        self._finish(run, ARCHIVED)
+                self._archive_available(self._isolate(batch.first, batch.last))
         if chosen and not _has_records(chosen, batches):
             # The chosen offsets contain no records, so archive them instead of locking them. librdkafka does not
             # acknowledge a response without records, and the locks would hold up the partition.
-            for run in [run for first, last in chosen for run in self._isolate(first, last)]:
-                if run.state == AVAILABLE:
-                    self._finish(run, ARCHIVED)
+            self._archive_available([run for first, last in chosen for run in self._isolate(first, last)])
+        acquired = self._lock_chosen(chosen, demand.member_id, now_ms)
+        self._advance()
+        return acquired
+
+    def _archive_available(self, runs: Iterable[_Run]) -> None:
+        """Archive the ranges in `runs` that are available for delivery."""
+        for run in runs:
+            if run.state == AVAILABLE:
+                self._finish(run, ARCHIVED)
+
+    def _lock_chosen(self, chosen: Sequence[tuple[int, int]], member_id: str, now_ms: int) -> list[AcquiredRecords]:
+        """Lock the available records in the chosen offset ranges, and return them with their delivery counts."""
         acquired: list[AcquiredRecords] = []
         previous = None
         for first, last in chosen:
@@ -213,13 +221,12 @@ class InFlightRecords:
                 if run.deliveries:
                     self.totals["redelivered"] += run.last - run.first + 1
                 run.deliveries += 1
-                self._lock(run, demand.member_id, now_ms)
+                self._lock(run, member_id, now_ms)
                 if previous == (run.unit, run.first - 1, run.deliveries):
                     acquired[-1].last_offset = run.last
                 else:
                     acquired.append(AcquiredRecords(run.first, run.last, run.deliveries))
                 previous = (run.unit, run.last, run.deliveries)
-        self._advance()
         return acquired
 
     def _acquire_new(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> AcquiredRecords | None:

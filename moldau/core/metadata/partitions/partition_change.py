@@ -134,6 +134,16 @@ class _ElectedLeader(NamedTuple):
     unclean: bool = False
 
 
+class _ReplicaLists(NamedTuple):
+    """A partition's replicas, its reassignment in progress, its ISR and its ELR."""
+
+    replicas: tuple[int, ...]
+    adding: tuple[int, ...]
+    removing: tuple[int, ...]
+    in_sync: tuple[int, ...]
+    eligible: tuple[int, ...]
+
+
 def build_partition_change(
     place: tuple[TopicImage, int],
     target: PartitionTarget,
@@ -148,63 +158,22 @@ def build_partition_change(
     topic, index = place
     old = topic.partitions[index]
     record = PartitionChangeRecord(partition_id=index, topic_id=topic.id)
-    replicas = _or(target.replicas, old.replicas)
-    adding = _or(target.adding, old.adding)
-    removing = _or(target.removing, old.removing)
-    in_sync = _or(target.in_sync, old.isr)
-    completed = complete_reassignment(replicas, adding, removing, in_sync)
-    if completed is not None:
-        replicas, in_sync = completed
-        adding = removing = ()
-    elif adding:  # During a reassignment, the leader caps the minimum ISR size. Apply the same cap here.
+    lists = _target_lists(old, target)
+    if lists.adding:  # During a reassignment, the leader caps the minimum ISR size. Apply the same cap here.
         rules = rules._replace(min_in_sync=min(rules.min_in_sync, old.min_isr_cap))
-    eligible = _eligible(old, replicas, in_sync, target, rules)
-
-    def valid(replica: int) -> bool:
-        standing = replica in in_sync or (not in_sync and replica in eligible)
-        return standing and candidates.may_lead(old, replica)
-
-    elected = _elect(old, replicas, valid, choice)
-    if elected.leader == NO_LEADER and rules.keeps_eligible and not in_sync and not eligible:
-        elected = _last_leader(old, candidates)
-    immediate = (old.leader != NO_LEADER and elected.leader in in_sync) or choice is ElectionStrategy.FORCED
+    lists = lists._replace(eligible=_eligible(old, lists.replicas, lists.in_sync, target, rules))
     if target.leader != NO_LEADER:
-        known_complete = (*in_sync, *eligible)
-        forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
-        elected = _ElectedLeader(target.leader, unclean=forced or target.doubtful or not known_complete)
-    elif elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
-        # A replica that is still being added may be nearly empty, so only an operator's election may choose it.
-        allowed = [replica for replica in replicas if replica not in adding]
-        allowed += adding if choice is ElectionStrategy.FORCED else ()
-        anybody = next((replica for replica in allowed if candidates.may_lead(old, replica)), NO_LEADER)
-        elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)
-    elif not immediate and awaits_comparison(candidates.image, old, elected.leader):
-        elected = _ElectedLeader(NO_LEADER)
+        elected = _compared_leader(target, lists, choice)
+    else:
+        elected = _choose_leader(old, lists, candidates, rules, choice)
     if elected.leader != old.leader:
-        record.leader = elected.leader
-        if elected.unclean:
-            in_sync = (elected.leader,)
-            eligible = ()
-            # Write the ISR even if it is unchanged. That tells readers of the record that data may have been lost.
-            record.isr = [elected.leader]
-            if old.recovery_state != LeaderRecoveryState.RECOVERING:
-                record.leader_recovery_state = LeaderRecoveryState.RECOVERING
-        elif elected.leader in eligible or target.leader != NO_LEADER:
-            in_sync, eligible = (elected.leader,), tuple(replica for replica in eligible if replica != elected.leader)
-            if target.leader != NO_LEADER and rules.min_in_sync == 1:
-                # Clear the ELR. The new leader can commit on its own, so the other replicas will lack committed
-                # records.
-                eligible = ()
-    elif not set(old.replicas) <= set(replicas):
+        _set_leader(record, old, elected)
+        lists = _lists_after_election(lists, elected, rules, is_compared=target.leader != NO_LEADER)
+    elif not set(old.replicas) <= set(lists.replicas):
         record.leader = old.leader  # bump the leader epoch, so that removed replicas notice
-    if in_sync != old.isr and (in_sync or rules.keeps_eligible):
-        record.isr = list(in_sync)
-    if not rules.keeps_eligible:
-        eligible = ()
-    if eligible != old.eligible:
-        record.eligible_leader_replicas = list(eligible)
+    _set_isr_and_elr(record, old, lists, rules)
     _remember_last_leader(record, old, rules)
-    _assign(record, old, (replicas, adding, removing), target.directories, candidates.image)
+    _assign(record, old, lists, target.directories, candidates.image)
     if target.recovery_state is not None and target.recovery_state != old.recovery_state:
         record.leader_recovery_state = target.recovery_state
     return record if record != PartitionChangeRecord(partition_id=index, topic_id=topic.id) else None
@@ -226,6 +195,19 @@ def complete_reassignment(
     if len(adding) < len(removing) and not set(staying) <= set(left):
         return None
     return staying, left
+
+
+def _target_lists(old: PartitionImage, target: PartitionTarget) -> _ReplicaLists:
+    """Return the lists that `target` asks for, with a finished reassignment completed. The ELR is still the old one."""
+    replicas = _or(target.replicas, old.replicas)
+    adding = _or(target.adding, old.adding)
+    removing = _or(target.removing, old.removing)
+    in_sync = _or(target.in_sync, old.isr)
+    completed = complete_reassignment(replicas, adding, removing, in_sync)
+    if completed is not None:
+        replicas, in_sync = completed
+        adding = removing = ()
+    return _ReplicaLists(replicas, adding, removing, in_sync, old.eligible)
 
 
 def _or(wanted: Sequence[int] | None, old: tuple[int, ...]) -> tuple[int, ...]:
@@ -251,6 +233,40 @@ def _eligible(
     return tuple(sorted(complete.intersection(replicas).difference(in_sync, target.lost)))
 
 
+def _compared_leader(target: PartitionTarget, lists: _ReplicaLists, choice: ElectionStrategy) -> _ElectedLeader:
+    """Elect the replica that was chosen by comparing the logs. The election is unclean if it may lose records."""
+    known_complete = (*lists.in_sync, *lists.eligible)
+    forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
+    return _ElectedLeader(target.leader, unclean=forced or target.doubtful or not known_complete)
+
+
+def _choose_leader(
+    old: PartitionImage,
+    lists: _ReplicaLists,
+    candidates: LeaderCandidates,
+    rules: ElectionRules,
+    choice: ElectionStrategy,
+) -> _ElectedLeader:
+    """Choose a leader from the ISR or ELR, then the last known leader, then any replica if `choice` allows that.
+
+    The result is NO_LEADER if there is no candidate, or if the logs must be compared first.
+    """
+
+    def valid(replica: int) -> bool:
+        standing = replica in lists.in_sync or (not lists.in_sync and replica in lists.eligible)
+        return standing and candidates.may_lead(old, replica)
+
+    elected = _elect(old, lists.replicas, valid, choice)
+    if elected.leader == NO_LEADER and rules.keeps_eligible and not lists.in_sync and not lists.eligible:
+        elected = _last_leader(old, candidates)
+    if elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
+        return _elect_unclean(old, lists, candidates, choice)
+    immediate = (old.leader != NO_LEADER and elected.leader in lists.in_sync) or choice is ElectionStrategy.FORCED
+    if not immediate and awaits_comparison(candidates.image, old, elected.leader):
+        return _ElectedLeader(NO_LEADER)
+    return elected
+
+
 def _elect(
     old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int], bool], choice: ElectionStrategy
 ) -> _ElectedLeader:
@@ -266,6 +282,54 @@ def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedL
     return _ElectedLeader(NO_LEADER)
 
 
+def _elect_unclean(
+    old: PartitionImage, lists: _ReplicaLists, candidates: LeaderCandidates, choice: ElectionStrategy
+) -> _ElectedLeader:
+    """Elect the first replica that may lead, even though it may lack committed records."""
+    # A replica that is still being added may be nearly empty, so only an operator's election may choose it.
+    allowed = [replica for replica in lists.replicas if replica not in lists.adding]
+    if choice is ElectionStrategy.FORCED:
+        allowed += lists.adding
+    leader = next((replica for replica in allowed if candidates.may_lead(old, replica)), NO_LEADER)
+    return _ElectedLeader(leader, unclean=leader != NO_LEADER)
+
+
+def _lists_after_election(
+    lists: _ReplicaLists, elected: _ElectedLeader, rules: ElectionRules, *, is_compared: bool
+) -> _ReplicaLists:
+    """Return the lists with the ISR and ELR under a new leader. `is_compared` means that comparing logs chose it."""
+    leader = elected.leader
+    # With a minimum ISR of one, the new leader can commit on its own, so the other replicas will lack committed
+    # records.
+    if elected.unclean or (is_compared and rules.min_in_sync == 1):
+        return lists._replace(in_sync=(leader,), eligible=())
+    if is_compared or leader in lists.eligible:
+        others = tuple(replica for replica in lists.eligible if replica != leader)
+        return lists._replace(in_sync=(leader,), eligible=others)
+    return lists
+
+
+def _set_leader(record: PartitionChangeRecord, old: PartitionImage, elected: _ElectedLeader) -> None:
+    """Set the new leader in `record`, and mark an unclean election."""
+    record.leader = elected.leader
+    if elected.unclean:
+        # Write the ISR even if it is unchanged. That tells readers of the record that data may have been lost.
+        record.isr = [elected.leader]
+        if old.recovery_state != LeaderRecoveryState.RECOVERING:
+            record.leader_recovery_state = LeaderRecoveryState.RECOVERING
+
+
+def _set_isr_and_elr(
+    record: PartitionChangeRecord, old: PartitionImage, lists: _ReplicaLists, rules: ElectionRules
+) -> None:
+    """Set the ISR and the ELR in `record` if they differ from `old`. Without ELR, the ISR never becomes empty."""
+    if lists.in_sync != old.isr and (lists.in_sync or rules.keeps_eligible):
+        record.isr = list(lists.in_sync)
+    eligible = lists.eligible if rules.keeps_eligible else ()
+    if eligible != old.eligible:
+        record.eligible_leader_replicas = list(eligible)
+
+
 def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
     """Set the last known leader in `record` when a partition becomes leaderless, and clear it on an election."""
     if not rules.keeps_eligible and not old.last_known_eligible:
@@ -279,19 +343,18 @@ def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, ru
 def _assign(
     record: PartitionChangeRecord,
     old: PartitionImage,
-    assignment: tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]],
+    lists: _ReplicaLists,
     chosen: Mapping[int, bytes],
     image: MetadataImage,
 ) -> None:
     """Set the replica lists and directories in `record` wherever they differ from `old`."""
-    replicas, adding, removing = assignment
     known = {**dict(zip(old.replicas, old.directories, strict=False)), **chosen}
-    directories = tuple(known.get(replica) or default_directory(image, replica) for replica in replicas)
+    directories = tuple(known.get(replica) or default_directory(image, replica) for replica in lists.replicas)
     if directories != old.directories:
         record.directories = list(directories)
-    if replicas != old.replicas:
-        record.replicas = list(replicas)
-    if adding != old.adding:
-        record.adding_replicas = list(adding)
-    if removing != old.removing:
-        record.removing_replicas = list(removing)
+    if lists.replicas != old.replicas:
+        record.replicas = list(lists.replicas)
+    if lists.adding != old.adding:
+        record.adding_replicas = list(lists.adding)
+    if lists.removing != old.removing:
+        record.removing_replicas = list(lists.removing)

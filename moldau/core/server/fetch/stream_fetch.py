@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
@@ -349,17 +349,8 @@ class StreamFetch(Pending[FetchResponse]):
             log_start_offset=self._start_offset,
             records=b"",
         )
-        offsets: list[tuple[LogReader, int]] = []
         used: set[ChunkKey] = set()
-        firsts: list[tuple[int, int]] = []  # (query index, start in `offsets`) for each query with batches
-        for number, location in enumerate(self._locations):
-            if location.ranges and not results[number].error_code:
-                readers = self._readers_of(location.ranges, used)
-                if isinstance(readers, ErrorCode):
-                    results[number] = StreamResult(readers)
-                else:
-                    firsts.append((number, len(offsets)))
-                    offsets += zip(readers, [batch.offset for batch in location.ranges], strict=False)
+        offsets, firsts = self._batches_to_read(results, used)
         if not offsets:
             self.complete(_response(self._request, data, results))
             return
@@ -383,7 +374,31 @@ class StreamFetch(Pending[FetchResponse]):
             answered = next((number for number, first in firsts if first >= read.done), len(results))
             self.complete(_response(self._request, data, results[:answered]))
 
-        if len(offsets) <= BATCHES_ON_LOOP_MAX:
+        self._run(read, len(offsets), finish)
+
+    def _batches_to_read(
+        self, results: list[StreamResult], used: set[ChunkKey]
+    ) -> tuple[list[tuple[LogReader, int]], list[tuple[int, int]]]:
+        """Return the reader and offset of each available batch, and where each query's batches start in that list.
+
+        The second list has (query index, start) for each query with batches. If a query's first batch is unavailable,
+        its entry in `results` is replaced by the error. Downloaded chunks that are needed are added to `used`.
+        """
+        offsets: list[tuple[LogReader, int]] = []
+        firsts: list[tuple[int, int]] = []
+        for number, location in enumerate(self._locations):
+            if location.ranges and not results[number].error_code:
+                readers = self._readers_of(location.ranges, used)
+                if isinstance(readers, ErrorCode):
+                    results[number] = StreamResult(readers)
+                else:
+                    firsts.append((number, len(offsets)))
+                    offsets += zip(readers, [batch.offset for batch in location.ranges], strict=False)
+        return offsets, firsts
+
+    def _run(self, read: BatchRead, count: int, finish: Callable[[None, BaseException | None], None]) -> None:
+        """Read `count` batches and call `finish`. A few cached batches are read on the loop, others in a thread."""
+        if count <= BATCHES_ON_LOOP_MAX:
             try:
                 read.run(may_block=False)
             except WouldBlock:

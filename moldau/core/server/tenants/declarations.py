@@ -236,51 +236,67 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
     """Wrap a handler to add the tenant's prefix to the names in requests, and remove the prefix in responses."""
-    api = mapping.api
-    response = mapping.api.response
-    inside = mapping.inside
-    outside = mapping.outside
-    inward, outward = mappers(api.key, version)
-    if not (inward or outward or inside or outside):
+    inward, outward = mappers(mapping.api.key, version)
+    if not (inward or outward or mapping.inside or mapping.outside):
         return handler
+    return _MappedHandler(mapping, version, view, handler).handle
 
-    def decoded(answer: Any) -> Any:
-        """Decode a response if it is already encoded, as forwarded and cached responses are."""
-        return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
 
-    def own(scope: TenantScope, answer: Any) -> Any:
-        """Translate the names in a response from their stored form to the tenant's form."""
-        if type(answer) is bytes:
-            answer = decoded(answer)
-        if outward is None or type(answer) is not response:
-            return answer
-        mapped = outward(scope, answer)
-        if mapped is None:
-            raise InvariantBroken(f"a {api.name} response belongs to another tenant")
-        return mapped
+class _MappedHandler:
+    """Passes one tenant's requests of one API version through the four stages that the module describes."""
 
-    def serve_stored(scope: TenantScope, request: Any) -> Any:
-        return then(scope, handler(scope.ctx, request, version), decoded)
+    __slots__ = ("_api", "_handler", "_inside", "_inward", "_outside", "_outward", "_version", "_view")
 
-    def serve(scope: TenantScope, request: Any) -> Any:
-        """Handle a tenant's request: add the tenant's prefix to its names, and strip it from the response."""
+    def __init__(self, mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> None:
+        self._api = mapping.api
+        self._version = version
+        self._view = view
+        self._handler = handler
+        self._inside = mapping.inside
+        self._outside = mapping.outside
+        self._inward, self._outward = mappers(mapping.api.key, version)
+
+    def handle(self, ctx: RequestContext, request: Any, version: int) -> Any:
+        """Handle a tenant's request, starting with the `outside` step if there is one."""
+        scope = TenantScope(ctx, self._view, request, version)
+        if self._outside is None:
+            return self._serve(scope, request)
+        return self._outside(scope, request, partial(self._serve, scope))
+
+    def _serve(self, scope: TenantScope, request: Any) -> Any:
+        """Add the tenant's prefix to the names in a request, serve it, and strip the prefix from the response."""
         try:
-            stored = request if inward is None else inward(scope, request)
+            stored = request if self._inward is None else self._inward(scope, request)
         except KafkaError as error:
-            return rejection(api, request, version, error.code, error.message)
+            return rejection(self._api, request, self._version, error.code, error.message)
         try:
-            if inside is None:
-                answer = handler(scope.ctx, stored, version)
+            if self._inside is None:
+                answer = self._handler(scope.ctx, stored, self._version)
             else:
-                answer = inside(scope, stored, partial(serve_stored, scope))
+                answer = self._inside(scope, stored, partial(self._serve_stored, scope))
         except KafkaError as error:
             raise KafkaError(error.code, error.message and scope.own_text(error.message)) from None
         if not isinstance(answer, Pending):
-            return own(scope, answer)
-        return own(scope, answer.value) if answer.done else MappedResponse(scope, answer, own)
+            return self._own(scope, answer)
+        return self._own(scope, answer.value) if answer.done else MappedResponse(scope, answer, self._own)
 
-    def handle(ctx: RequestContext, request: Any, version: int) -> Any:
-        scope = TenantScope(ctx, view, request, version)
-        return serve(scope, request) if outside is None else outside(scope, request, partial(serve, scope))
+    def _serve_stored(self, scope: TenantScope, request: Any) -> Any:
+        """Call the broker's handler on behalf of the `inside` step, which needs a decoded response."""
+        return then(scope, self._handler(scope.ctx, request, self._version), self._decoded)
 
-    return handle
+    def _own(self, scope: TenantScope, answer: Any) -> Any:
+        """Translate the names in a response from their stored form to the tenant's form."""
+        if type(answer) is bytes:
+            answer = self._decoded(answer)
+        if self._outward is None or type(answer) is not self._api.response:
+            return answer
+        mapped = self._outward(scope, answer)
+        if mapped is None:
+            raise InvariantBroken(f"a {self._api.name} response belongs to another tenant")
+        return mapped
+
+    def _decoded(self, answer: Any) -> Any:
+        """Decode a response if it is already encoded, as forwarded and cached responses are."""
+        if type(answer) is not bytes:
+            return answer
+        return codec.decoder(self._api.response, self._version)(answer, 0, len(answer))[0]
