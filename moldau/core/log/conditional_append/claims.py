@@ -146,6 +146,8 @@ def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, 
     id = b""
     problem = ""
     checks: list[tuple[bytes, int]] = []
+    # This loop is not split into functions, because it runs for each header of each record. Even calling `read_zigzag`
+    # for the sizes of one byte makes it about 30% slower.
     for _ in range(count):
         size = data[position]
         if size > ONE_BYTE or size & 1:

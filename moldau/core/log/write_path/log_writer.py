@@ -349,7 +349,7 @@ class LogWriter:
         errors: list[Exception | None] | None,
         failure: BaseException | None,
     ) -> None:
-        """Apply the results of the write thread: complete or roll back each log's write, and notify its listener."""
+        """Release what the write thread has used, and apply its results unless the directory is offline."""
         for file in files:
             file.release()
         self._in_flight_bytes -= sum(run.size for run in runs.values())
@@ -360,6 +360,10 @@ class LogWriter:
         if errors is None:
             self.on_disk_failure(f"the write thread failed: {failure!r}")
             return
+        self._apply_results(runs, errors)
+
+    def _apply_results(self, runs: dict[PartitionLog, PendingWrite], errors: list[Exception | None]) -> None:
+        """Complete or roll back each log's write, and notify its listener. Stop if the disk has failed."""
         written_logs: list[PartitionLog] = []
         for (log, run), error in zip(runs.items(), errors, strict=True):
             if self.offline:
@@ -367,9 +371,7 @@ class LogWriter:
             log.writes.end()
             callback = self._asked.pop(log, None)
             if log.deleted:
-                log.close()
-                if error is not None and is_disk_failure(error):
-                    self.on_disk_failure(f"{log.directory}: writing failed: {error}")
+                self._close_deleted(log, error)
                 continue
             if error is None:
                 log.write_completed(run)
@@ -389,6 +391,12 @@ class LogWriter:
                 self.mark_dirty(log)
         _notify(written_logs)
         self._after_writes()
+
+    def _close_deleted(self, log: PartitionLog, error: Exception | None) -> None:
+        """Close a log that was deleted during its write. The write's error matters only if the disk has failed."""
+        log.close()
+        if error is not None and is_disk_failure(error):
+            self.on_disk_failure(f"{log.directory}: writing failed: {error}")
 
     def _written(self, log: PartitionLog, size: int, batches: int) -> None:
         """Account for `size` written bytes, and request a sync or checkpoint if one is due."""

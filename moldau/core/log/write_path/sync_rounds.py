@@ -275,16 +275,7 @@ class SyncRounds:
             self.stopped = True
             self.on_failure(f"{self._root}: syncing failed: {failure}")
             return
-        moved: list[PartitionLog] = []
-        for log, offset, place, generation, epochs_version in covered:
-            if generation != log.fencing.generation or log.fencing.files.gone:
-                continue  # the log was deleted or truncated, or is being moved, so this sync no longer counts
-            newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
-            if newer and offset > log.segments[0].base_offset:
-                log.leader_epochs.mark_saved(epochs_version)
-            if offset > log.synced_offset:
-                log.mark_synced(offset, place)
-                moved.append(log)
+        moved = self._mark_synced(covered)
         self._linger_bytes = self._new_bytes + answered if answered <= LINGER_BYTES_MAX else 0
         self._linger_turns = LINGER_TURNS
         self._done_ms = self._clock.monotonic_ms()
@@ -299,6 +290,20 @@ class SyncRounds:
         self.start()
         if self.others is not None:
             self.others.start()  # its logs may have been waiting for this round to end
+
+    def _mark_synced(self, covered: list[_SyncTarget]) -> list[PartitionLog]:
+        """Record what a successful round has synced, and return the logs whose synced offset has advanced."""
+        moved: list[PartitionLog] = []
+        for log, offset, place, generation, epochs_version in covered:
+            if generation != log.fencing.generation or log.fencing.files.gone:
+                continue  # the log was deleted or truncated, or is being moved, so this sync no longer counts
+            newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
+            if newer and offset > log.segments[0].base_offset:
+                log.leader_epochs.mark_saved(epochs_version)
+            if offset > log.synced_offset:
+                log.mark_synced(offset, place)
+                moved.append(log)
+        return moved
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:

@@ -314,6 +314,36 @@ class FetchReader:
 
     def read_partition(self, partition: LocalReplica, part: FetchPartition) -> PartitionData:
         """Read one partition, within the remaining size limit of the response."""
+        early = self._result_without_reading(partition, part)
+        if early is not None:
+            return early
+        log = partition.log
+        upto = high_watermark = partition.high_watermark
+        stable = partition.last_stable_offset if log.producers.unstable else high_watermark
+        isolated = self.request.isolation_level == READ_COMMITTED
+        if self.follower >= 0:
+            upto = min(part.fetch_offset, log.written_offset) if self._is_throttled(partition) else log.written_offset
+        elif isolated:
+            upto = stable
+        answer = PartitionData(partition.index, 0, high_watermark, stable, log.earliest_offset)  # keywords are slow
+        answer.aborted_transactions = [] if isolated else None
+        answer.records = b""
+        damage = log.damage
+        if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
+            # This log has lost its oldest records. Report the start offset from before the loss, or the follower would
+            # delete its own copies of them.
+            answer.log_start_offset = damage.start
+        if part.last_fetched_epoch >= 0 and (diverged := _diverged_result(partition, part, answer)) is not None:
+            return diverged
+        bytes_max = min(part.partition_max_bytes, self._bytes_max - self.size)
+        if bytes_max <= 0:
+            if (limited := self._result_at_size_limit(partition, part, answer, upto)) is not None:
+                return limited
+            bytes_max = 0
+        return self._read_records(partition, part, answer, upto, bytes_max)
+
+    def _result_without_reading(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
+        """Return an error or a redirection if this replica cannot serve the fetch, and None if it can."""
         epoch = part.current_leader_epoch
         if epoch != partition.leader_epoch and epoch != UNCHECKED:
             return self._wrong_epoch(partition, epoch)
@@ -329,45 +359,29 @@ class FetchReader:
         if partition.closed:
             return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
-            early = self._early_result(partition, part)
-            if early is not None:
-                return early
-        upto = high_watermark = partition.high_watermark
-        producers = log.producers
-        stable = partition.last_stable_offset if producers.unstable else high_watermark
+            return self._early_result(partition, part)
+        return None
+
+    def _result_at_size_limit(
+        self, partition: LocalReplica, part: FetchPartition, answer: PartitionData, upto: int
+    ) -> PartitionData | None:
+        """Return the result for a partition that has no room in the response, or None if it must still be read."""
+        log = partition.log
+        offset = part.fetch_offset
+        if part.partition_max_bytes < 0 or self._bytes_max < 0:
+            self._bytes_max = max(self._bytes_max, 0)
+            if log.earliest_offset <= offset < upto:  # a negative size limit fails only if there are records
+                return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
+        elif self.size and log.earliest_offset <= offset <= log.end_offset:
+            return answer
+        return None
+
+    def _read_records(
+        self, partition: LocalReplica, part: FetchPartition, answer: PartitionData, upto: int, bytes_max: int
+    ) -> PartitionData:
+        """Add the records below offset `upto` to `answer` and return it. Return an error result if the read fails."""
+        log = partition.log
         isolated = self.request.isolation_level == READ_COMMITTED
-        if self.follower >= 0:
-            upto = (
-                log.written_offset if not self._is_throttled(partition) else min(part.fetch_offset, log.written_offset)
-            )
-        elif isolated:
-            upto = stable
-        answer = PartitionData(partition.index, 0, high_watermark, stable, log.earliest_offset)  # keywords are slow
-        answer.aborted_transactions = [] if isolated else None
-        answer.records = b""
-        if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
-            # This log has lost its oldest records. Report the start offset from before the loss, or the follower would
-            # delete its own copies of them.
-            answer.log_start_offset = damage.start
-        if part.last_fetched_epoch >= 0:
-            known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
-            if known < 0:
-                return partition_error(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-            if known < part.last_fetched_epoch or end_offset < part.fetch_offset:
-                # The fetcher's log has diverged (KIP-595): return the last offset that both share.
-                answer.diverging_epoch = EpochEndOffset(known, end_offset)
-                answer.aborted_transactions = None
-                return answer
-        bytes_max = min(part.partition_max_bytes, self._bytes_max - self.size)
-        if bytes_max <= 0:
-            offset = part.fetch_offset
-            if part.partition_max_bytes < 0 or self._bytes_max < 0:
-                self._bytes_max = max(self._bytes_max, 0)
-                if log.earliest_offset <= offset < upto:  # a negative size limit fails only if there are records
-                    return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
-            elif self.size and log.earliest_offset <= offset <= log.end_offset:
-                return answer
-            bytes_max = 0
         offset = part.fetch_offset
         if log.earliest_offset <= offset < log.start_offset:
             if (remote := self._read_remote(partition, offset, bytes_max, answer)) is not None:
@@ -380,18 +394,11 @@ class FetchReader:
                     AbortedTransaction(entry.producer_id, entry.first_offset)
                     for entry in collect_aborted_transactions(log, offset, records, upto)
                 ]
-        except CorruptData as error:
-            logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
-            log.mark_damaged(str(error))
-            return partition_error(partition.index, ErrorCode.CORRUPT_MESSAGE)
-        except (OSError, struct.error) as error:
-            logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
-            # Running out of file descriptors or memory does not mean that the log is damaged.
-            if not isinstance(error, OSError) or error.errno == errno.EIO:
-                log.mark_damaged(f"it cannot be read: {error}")
-            return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        except (CorruptData, OSError, struct.error) as error:
+            return _read_failure(partition, error)
         if records is None:
-            if high_watermark <= part.fetch_offset < log.written_offset and not (isolated and producers.unstable):
+            is_uncommitted = answer.high_watermark <= part.fetch_offset < log.written_offset
+            if is_uncommitted and not (isolated and log.producers.unstable):
                 self.syncing = True
             return answer
         if isinstance(records, Refusal):
@@ -658,6 +665,30 @@ class DelayedFetch(Pending[FetchResponse]):
             self._reading.idle.on_changed = None
         for partition in self._reading.partitions:
             partition.waiters_of(self._reading.follower).pop(self, None)
+
+
+def _diverged_result(partition: LocalReplica, part: FetchPartition, answer: PartitionData) -> PartitionData | None:
+    """Return the result for a fetcher whose log has diverged from this one (KIP-595), or None if the logs match."""
+    known, end_offset = partition.log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
+    if known < 0:
+        return partition_error(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+    if known < part.last_fetched_epoch or end_offset < part.fetch_offset:
+        answer.diverging_epoch = EpochEndOffset(known, end_offset)  # the last offset that both logs share
+        answer.aborted_transactions = None
+        return answer
+    return None
+
+
+def _read_failure(partition: LocalReplica, error: Exception) -> PartitionData:
+    """Log a failed read and return its error result. Mark the log as damaged if its data is the cause."""
+    logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+    if isinstance(error, CorruptData):
+        partition.log.mark_damaged(str(error))
+        return partition_error(partition.index, ErrorCode.CORRUPT_MESSAGE)
+    # Running out of file descriptors or memory does not mean that the log is damaged.
+    if not isinstance(error, OSError) or error.errno == errno.EIO:
+        partition.log.mark_damaged(f"it cannot be read: {error}")
+    return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 def ends_wait(partition: LocalReplica, part: FetchPartition) -> bool:

@@ -144,11 +144,9 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     kind = DelayedProduce if version >= RECORD_ERRORS_SINCE else LegacyDelayedProduce
     pending = kind(response, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
     pending.remaining = 1  # keeps the response from completing before this call has handled all partitions
-    by_id = version >= IDS_SINCE
     name = request.transactional_id
     admission = None if name is None else TransactionalAppend(ctx.services.admissions, name, version)
     appender = _Appender(pending, acks, admission, ctx.services.cold_reads)
-    usual = -1 <= acks <= 1 and version >= ZSTD_SINCE
     topics = request.topic_data
     if len(topics) > 1:
         topics = _merge_topics(topics)
@@ -159,56 +157,83 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
                 continue
             parts = _last_of_each(parts)
             pending.weight += len(parts) * WEIGHT_EACH
-        if by_id:
-            partitions = replicas.by_id.get(topic.topic_id)
-            answers = TopicProduceResponse(topic_id=topic.topic_id)
-        else:
-            partitions = replicas.by_name.get(topic.name)
-            answers = TopicProduceResponse(topic.name)
-        response.responses.append(answers)
-        for part in parts:
-            index = part.index
-            answer = PartitionProduceResponse(index)
-            answers.partition_responses.append(answer)
-            if partitions is None or not 0 <= index < len(partitions):
-                _refuse(answer, ErrorCode.UNKNOWN_TOPIC_ID if by_id and partitions is None else _UNKNOWN)
-                replicas.count_failure(answer.error_code)
-                _note_refusal(ctx, topic.name or topic.topic_id, index, part.records, answer.error_code)
-                continue
-            partition = partitions[index]
-            if not usual and _refused_early(part.records, answer, acks, version):
-                (partition or replicas).count_failure(answer.error_code)
-                continue
-            if partition is None:
-                _refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                replicas.count_failure(answer.error_code)
-                if version >= LEADER_HINTS_SINCE:
-                    leader = ctx.leader_of(topic.name, topic.topic_id, index)
-                    answer.current_leader = LeaderIdAndEpoch(*leader)
-                    response.node_endpoints = [NodeEndpoint(*node) for node in ctx.nodes(leader[0])]
-            elif replicas.refused and (
-                early := replicas.refused.problem(
-                    topic.name or topic.topic_id, index, part.records, partition.log.producers
-                )
-            ):
-                _refuse_batch(partition, early, answer, part.records)
-                continue
-            elif ctx.account is not None and not ctx.account.admits(part.records):
-                _refuse_batch(partition, ctx.account.batch_refusal(), answer, part.records)
-            else:
-                appender.append(partition, part.records, answer)
-            if answer.error_code:
-                _note_refusal(ctx, topic.name or topic.topic_id, index, part.records, answer.error_code, partition)
+        _produce_topic(ctx, topic, parts, appender, version)
     if admission is not None:
         admission.ask()
     pending.remaining -= 1
     if acks == 0:
-        if pending.remaining:  # a batch is queued, so its result is known only later
-            pending.then(lambda late: ctx.hang_up(why) if (why := _close_reason(late)) else None)
-        if why := _close_reason(response):
-            raise CloseConnection(why)
+        _close_on_error(ctx, pending)
         return NO_RESPONSE
     return pending if pending.remaining else response
+
+
+def _produce_topic(
+    ctx: RequestContext, topic: TopicProduceData, parts: list[PartitionProduceData], appender: _Appender, version: int
+) -> None:
+    """Append or reject the batches `parts` of one topic, and add their results to the response."""
+    replicas = ctx.services.replicas
+    response = appender.pending.response
+    acks = appender.acks
+    usual = -1 <= acks <= 1 and version >= ZSTD_SINCE
+    by_id = version >= IDS_SINCE
+    if by_id:
+        partitions = replicas.by_id.get(topic.topic_id)
+        answers = TopicProduceResponse(topic_id=topic.topic_id)
+    else:
+        partitions = replicas.by_name.get(topic.name)
+        answers = TopicProduceResponse(topic.name)
+    response.responses.append(answers)
+    key = topic.name or topic.topic_id
+    for part in parts:
+        index = part.index
+        answer = PartitionProduceResponse(index)
+        answers.partition_responses.append(answer)
+        if partitions is None or not 0 <= index < len(partitions):
+            _refuse(answer, ErrorCode.UNKNOWN_TOPIC_ID if by_id and partitions is None else _UNKNOWN)
+            replicas.count_failure(answer.error_code)
+            _note_refusal(ctx, key, index, part.records, answer.error_code)
+            continue
+        partition = partitions[index]
+        if not usual and _refused_early(part.records, answer, acks, version):
+            (partition or replicas).count_failure(answer.error_code)
+            continue
+        if partition is None:
+            _refuse_as_not_leader(ctx, topic, answer, response, version)
+        elif replicas.refused and (
+            early := replicas.refused.problem(key, index, part.records, partition.log.producers)
+        ):
+            _refuse_batch(partition, early, answer, part.records)
+            continue
+        elif ctx.account is not None and not ctx.account.admits(part.records):
+            _refuse_batch(partition, ctx.account.batch_refusal(), answer, part.records)
+        else:
+            appender.append(partition, part.records, answer)
+        if answer.error_code:
+            _note_refusal(ctx, key, index, part.records, answer.error_code, partition)
+
+
+def _refuse_as_not_leader(
+    ctx: RequestContext,
+    topic: TopicProduceData,
+    answer: PartitionProduceResponse,
+    response: ProduceResponse,
+    version: int,
+) -> None:
+    """Reject a batch for a partition that this broker does not lead, and name the leader if the version allows."""
+    _refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    ctx.services.replicas.count_failure(answer.error_code)
+    if version >= LEADER_HINTS_SINCE:
+        leader = ctx.leader_of(topic.name, topic.topic_id, answer.index)
+        answer.current_leader = LeaderIdAndEpoch(*leader)
+        response.node_endpoints = [NodeEndpoint(*node) for node in ctx.nodes(leader[0])]
+
+
+def _close_on_error(ctx: RequestContext, pending: DelayedProduce) -> None:
+    """Raise CloseConnection if a batch with acks=0 has failed. If a queued batch fails later, hang up then."""
+    if pending.remaining:  # a batch is queued, so its result is known only later
+        pending.then(lambda late: ctx.hang_up(why) if (why := _close_reason(late)) else None)
+    if why := _close_reason(pending.response):
+        raise CloseConnection(why)
 
 
 def _note_refusal(

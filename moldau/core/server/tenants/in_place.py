@@ -7,6 +7,7 @@ such a name takes the general, slower path.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.pending import Pending
@@ -42,14 +43,17 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     fields = {field.name: field for field in schema_of(endpoint.api.request).fields}
     topic = (fields["topics"].item or fields["topics"]).struct
     assert topic is not None
-    if not any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
-        return
+    if any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
+        endpoint.handle = _topics_handler(endpoint, view, handler, has_group="group_id" in fields)
+
+
+def _topics_handler(endpoint: ApiEndpoint, view: TenantView, handler: Handler, *, has_group: bool) -> Handler:
+    """Return the handler that `topics_in_place` installs. `has_group` says whether the request has a `group_id`."""
     general = endpoint.handle
-    response = endpoint.api.response
-    has_group = "group_id" in fields
     # `shares` cannot become stale, because the endpoint is replaced when the shared topics change.
     prefix = view.tenant.prefix
     shares = view.tenant.shares
+    without_prefix = _prefix_remover(endpoint.api.response, prefix)
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         """Handle a request with the tenant's prefix added to its names. Unusual requests take the general path."""
@@ -72,10 +76,16 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
             answer = answer.value
         return without_prefix(None, answer)
 
+    return handle
+
+
+def _prefix_remover(response: type[Any], prefix: str) -> Callable[[TenantScope | None, Any], Any]:
+    """Return a function that strips `prefix` from the topic names in a response of this class, in place."""
+
     def without_prefix(_scope: TenantScope | None, answer: Any) -> Any:
         if type(answer) is response:
             for entry in answer.topics:
                 entry.name = entry.name.removeprefix(prefix)
         return answer
 
-    endpoint.handle = handle
+    return without_prefix

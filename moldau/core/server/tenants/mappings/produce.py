@@ -13,6 +13,7 @@ The response gets the tenant's names back as follows:
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
@@ -37,87 +38,105 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
     It applies only if the topics exist and belong to the tenant.
     """
-    general = endpoint.handle
-    prefix = view.tenant.prefix
-    by_id = endpoint.version >= IDS_SINCE
-    # Caches the stored name of each of the tenant's topic names. A topic id maps to "". If the topics shared with the
-    # tenant change, the endpoint is replaced, and this cache is discarded with it.
-    known: dict[str | bytes, str] = {}
-    unguarded = AFTER_FAST_PATH.get(handler, handler)
-    services = view.services
+    endpoint.handle = _InPlaceProduce(endpoint, view, handler).produce
+    _map_texts(endpoint, view)
 
-    def learn(name: str, topic_id: bytes) -> str | None:
+
+class _InPlaceProduce:
+    """Handles one tenant's Produce requests of one version. Unusual requests take the general, slower path."""
+
+    __slots__ = ("_by_id", "_general", "_handler", "_known", "_prefix", "_services", "_unguarded", "_view")
+
+    def __init__(self, endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+        self._view = view
+        self._services = view.services
+        self._prefix = view.tenant.prefix
+        self._by_id = endpoint.version >= IDS_SINCE
+        self._general = endpoint.handle
+        self._handler = handler
+        self._unguarded = AFTER_FAST_PATH.get(handler, handler)
+        # Caches the stored name of each of the tenant's topic names. A topic id maps to "". If the topics shared with
+        # the tenant change, the endpoint is replaced, and this cache is discarded with it.
+        self._known: dict[str | bytes, str] = {}
+
+    def produce(self, ctx: RequestContext, request: Any, version: int) -> Any:
+        """Handle a tenant's Produce, adding the prefix to its names in place."""
+        if type(request) is not SingleBatchProduce:
+            return self._produce_batches(ctx, request, version)
+        name = request.topic
+        stored = self._known.get(name or request.key)
+        if stored is None and (stored := self._learn(name, request.key)) is None:
+            return self._general(ctx, request.whole(), version)
+        request.topic = stored
+        # Check the cached permissions here instead of calling the ACL guard. This saves two function calls, which
+        # makes up for the cost of mapping the name.
+        writable = ctx.writable
+        records = request.records
+        if (
+            writable is not None
+            and writable[0] is self._services.authorizer
+            and writable[1] is ctx.principal
+            and (stored or request.key) in writable[2]
+            and len(records) > ATTRIBUTES_LOW_BYTE
+            and not records[ATTRIBUTES_LOW_BYTE] & TRANSACTIONAL
+        ):
+            handler = self._unguarded
+        else:
+            handler = self._handler
+        answer = handler(ctx, request, version)
+        if self._by_id or type(answer) is DelayedSingleProduce or type(answer) is bytes:
+            return answer
+        if isinstance(answer, DelayedProduce):
+            answer.response.responses[0].name = name
+            return answer
+        return then(TenantScope(ctx, self._view, ProduceRequest(), version), answer, partial(_named, name=name))
+
+    def _produce_batches(self, ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
+        """Handle a fully decoded request, which may have several batches and a transactional id."""
+        topics = request.topic_data
+        transactional_id = request.transactional_id
+        for topic in topics:
+            if (topic.name or topic.topic_id) not in self._known and self._learn(topic.name, topic.topic_id) is None:
+                return self._general(ctx, request, version)
+        if transactional_id is not None:
+            if len(transactional_id) >= ALWAYS_FITS:
+                return self._general(ctx, request, version)
+            request.transactional_id = self._prefix + transactional_id
+        if self._by_id:
+            return self._handler(ctx, request, version)
+        for topic in topics:
+            topic.name = self._prefix + topic.name
+        answer = self._handler(ctx, request, version)
+        if isinstance(answer, DelayedProduce):
+            self._without_prefix(answer.response)
+            return answer
+        if type(answer) is ProduceResponse:
+            return self._without_prefix(answer)
+        return then(TenantScope(ctx, self._view, ProduceRequest(), version), answer, self._without_prefix)
+
+    def _learn(self, name: str, topic_id: bytes) -> str | None:
         """Cache and return a topic's name with the tenant's prefix, or None if the tenant owns no such topic.
 
         For a topic that is given by id, the name is "".
         """
-        image = view.services.controller.image
-        topic = image.topics_by_id.get(topic_id) if by_id else image.topics_by_name.get(stored_topic(view.tenant, name))
-        if topic is None or not topic.name.startswith(prefix):
+        image = self._services.controller.image
+        if self._by_id:
+            topic = image.topics_by_id.get(topic_id)
+        else:
+            topic = image.topics_by_name.get(stored_topic(self._view.tenant, name))
+        if topic is None or not topic.name.startswith(self._prefix):
             return None
-        if len(known) >= KNOWN_TOPICS_MAX:
-            known.clear()
-        stored = known[name or topic_id] = name and topic.name
+        if len(self._known) >= KNOWN_TOPICS_MAX:
+            self._known.clear()
+        stored = self._known[name or topic_id] = name and topic.name
         return stored
 
-    def produce(ctx: RequestContext, request: Any, version: int) -> Any:
-        """Handle a tenant's Produce, adding the prefix to its names in place. Unusual requests take the slow path."""
-        if type(request) is SingleBatchProduce:
-            name = request.topic
-            stored = known.get(name or request.key)
-            if stored is None and (stored := learn(name, request.key)) is None:
-                return general(ctx, request.whole(), version)
-            request.topic = stored
-            # Check the cached permissions here instead of calling the ACL guard. This saves two function calls, which
-            # makes up for the cost of mapping the name.
-            writable = ctx.writable
-            records = request.records
-            if (
-                writable is not None
-                and writable[0] is services.authorizer
-                and writable[1] is ctx.principal
-                and (stored or request.key) in writable[2]
-                and len(records) > ATTRIBUTES_LOW_BYTE
-                and not records[ATTRIBUTES_LOW_BYTE] & TRANSACTIONAL
-            ):
-                answer = unguarded(ctx, request, version)
-            else:
-                answer = handler(ctx, request, version)
-            if by_id or type(answer) is DelayedSingleProduce or type(answer) is bytes:
-                return answer
-            if isinstance(answer, DelayedProduce):
-                answer.response.responses[0].name = name
-                return answer
-            return then(TenantScope(ctx, view, ProduceRequest(), version), answer, lambda result: _named(result, name))
-        topics = request.topic_data
-        transactional_id = request.transactional_id
-        for topic in topics:
-            if (topic.name or topic.topic_id) not in known and learn(topic.name, topic.topic_id) is None:
-                return general(ctx, request, version)
-        if transactional_id is not None:
-            if len(transactional_id) >= ALWAYS_FITS:
-                return general(ctx, request, version)
-            request.transactional_id = prefix + transactional_id
-        if by_id:
-            return handler(ctx, request, version)
-        for topic in topics:
-            topic.name = prefix + topic.name
-        answer = handler(ctx, request, version)
-        if isinstance(answer, DelayedProduce):
-            without_prefix(answer.response)
-            return answer
-        if type(answer) is ProduceResponse:
-            return without_prefix(answer)
-        return then(TenantScope(ctx, view, ProduceRequest(), version), answer, without_prefix)
-
-    def without_prefix(answer: Any) -> Any:
+    def _without_prefix(self, answer: Any) -> Any:
+        """Strip the tenant's prefix from the topic names in a response, in place, and return the response."""
         if type(answer) is ProduceResponse:
             for topic in answer.responses:
-                topic.name = topic.name.removeprefix(prefix)
+                topic.name = topic.name.removeprefix(self._prefix)
         return answer
-
-    endpoint.handle = produce
-    _map_texts(endpoint, view)
 
 
 def _named(answer: Any, name: str) -> Any:
