@@ -122,7 +122,7 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
                 _warn(doubt)
             if not (is_compared := partition in logs.of(stored)):
                 uncompared.append(f"{stored.name}-{partition}")
-            result = "failed" if problems else "unknown" if doubt else "ok"
+            result = _verify_result(has_problems=bool(problems), is_doubtful=bool(doubt))
             rows.append(_row(stored, partition) | {"result": result, "problems": problems, "compared": is_compared})
     emit_rows(output, (*_COLUMNS, "result"), rows)
     if uncompared or logs.failure:
@@ -339,3 +339,10 @@ def _report(problems: list[str]) -> Exit:
     for problem in problems:
         message(f"error: {printable(problem)}")
     return Exit.CHECK_FAILED if problems else Exit.OK
+
+
+def _verify_result(*, has_problems: bool, is_doubtful: bool) -> str:
+    """Return the word for a verified partition in the column `result`."""
+    if has_problems:
+        return "failed"
+    return "unknown" if is_doubtful else "ok"

@@ -16,7 +16,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from moldau import __version__
 from moldau.cli.diagnostics.doctor_balancer import balancer
-from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
+from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result, worst_status
 from moldau.cli.diagnostics.doctor_settings import static_settings
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import (
@@ -429,7 +429,7 @@ def skew(after_ms: float, took_ms: float) -> CheckResult:
     """
     off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
     size_ms = abs(off_ms)
-    problem = CheckStatus.FAIL if size_ms > SKEW_FAIL_MS else CheckStatus.WARN if size_ms > SKEW_WARN_MS else None
+    problem = worst_status(fails=size_ms > SKEW_FAIL_MS, warns=size_ms > SKEW_WARN_MS)
     summary = f"within {max(took_ms, size_ms):.0f} ms of this machine's"
     if problem is not None:
         summary = f"{size_ms / 1000:.1f} s {'behind' if off_ms < 0 else 'ahead of'} this machine's"

@@ -53,3 +53,10 @@ def lines(findings: Sequence[CheckResult]) -> Iterator[str]:
     counts = {status: sum(finding.status is status for finding in findings) for status in CheckStatus}
     yield ""
     yield ", ".join(f"{count} {status.value}" for status, count in counts.items() if count)
+
+
+def worst_status(*, fails: bool, warns: bool) -> CheckStatus | None:
+    """Return the status for a measurement with two thresholds, or None if it has crossed neither."""
+    if fails:
+        return CheckStatus.FAIL
+    return CheckStatus.WARN if warns else None

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from moldau import __version__
-from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
+from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result, worst_status
 from moldau.core.base.files import OsFiles
 from moldau.core.base.sync_method import choose_sync_method
 from moldau.core.base.syncs import sync_data
@@ -191,7 +191,7 @@ def writable(place: Path, data_dir: Path) -> CheckResult:
 
 
 def disk_space(place: Path, free: int) -> CheckResult:
-    problem = CheckStatus.FAIL if free < FREE_NEEDED else CheckStatus.WARN if free < FREE_WANTED else None
+    problem = worst_status(fails=free < FREE_NEEDED, warns=free < FREE_WANTED)
     hint = "limit topics with retention settings, or add disk space"
     return check_result("disk space", f"{size(free)} free at {place}", problem, hint)
 
@@ -234,7 +234,7 @@ def syncs(place: Path, took_ms: float) -> CheckResult:
         return CheckResult(
             "sync", CheckStatus.WARN, summary, "too fast for a disk: the storage may be in memory or ignore fsync"
         )
-    problem = CheckStatus.FAIL if took_ms > SYNC_BAD_MS else CheckStatus.WARN if took_ms > SYNC_SLOW_MS else None
+    problem = worst_status(fails=took_ms > SYNC_BAD_MS, warns=took_ms > SYNC_SLOW_MS)
     hint = (
         "acks=all waits for each sync: use a faster disk, or set moldau.durability=page-cache to acknowledge before "
         "the sync, as Kafka does"

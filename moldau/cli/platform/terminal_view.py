@@ -134,7 +134,9 @@ def _topic_rows(graph: PipelineGraph, nodes: Mapping[str, PipelineNode], own: se
 def _latest_error(node: PipelineNode | None) -> str:
     if node is None:
         return ""
-    return node.errors[0].message if node.errors else node.problem.reason if node.problem else ""
+    if node.errors:
+        return node.errors[0].message
+    return node.problem.reason if node.problem else ""
 
 
 def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) -> RenderableType:

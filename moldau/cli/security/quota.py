@@ -102,4 +102,6 @@ def _entity(names: dict[str, str | None]) -> Entity:
 
 
 def _entity_name(entity: Entity, kind: str) -> str | None:
-    return None if kind not in entity else DEFAULT if entity[kind] is None else entity[kind]
+    if kind not in entity:
+        return None
+    return DEFAULT if entity[kind] is None else entity[kind]

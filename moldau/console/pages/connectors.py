@@ -159,7 +159,9 @@ def _kind(trace: str) -> str:
 def reason(trace: str) -> str:
     """Return the line of a stack trace that names the error: the last in Python, the first in Java."""
     lines = [line.strip() for line in trace.splitlines() if line.strip()]
-    return (lines[-1] if trace.startswith("Traceback") else lines[0]) if lines else ""
+    if not lines:
+        return ""
+    return lines[-1] if trace.startswith("Traceback") else lines[0]
 
 
 _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {

@@ -69,7 +69,8 @@ def show_program(context: PageContext) -> Response:
     reports = [part.report for part in parts if part.report is not None]
     plan = next((report for report in reports if report.steps), None)
     group = view.sample.groups.get(node.group or "")
-    topics = plan.inputs if plan else topics_of(group) if group else []
+    group_topics = topics_of(group) if group else []
+    topics = plan.inputs if plan else group_topics
     steps = combined_steps(reports)
     return context.page(
         "program.html",

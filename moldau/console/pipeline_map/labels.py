@@ -54,7 +54,9 @@ def _width(character: str) -> float:
         return 0.0
     if character in _WIDE or unicodedata.east_asian_width(character) in "WF":
         return 14.5
-    return 6.2 if character in _NARROW else 10.8 if character.isupper() else 9.6
+    if character in _NARROW:
+        return 6.2
+    return 10.8 if character.isupper() else 9.6
 
 
 def compact(value: float) -> str:

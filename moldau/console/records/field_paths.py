@@ -157,14 +157,20 @@ class SeenFields:
         return new_paths
 
 
+def _members(value: object) -> Iterable[tuple[object, object]]:
+    """Return the keys and values of an object, or the first item of a list with its index."""
+    if isinstance(value, dict):
+        return value.items()
+    return enumerate(value[:1]) if isinstance(value, list) else ()
+
+
 def _paths(record: DisplayRecord) -> Iterator[RecordPath]:
     """Yield a record's field paths, breadth first. A large nested object then cannot crowd out top-level fields."""
     waiting = deque((RecordPath(root), _root(record, root)) for root in ROOTS)
     visits = 0
     while waiting:
         path, value = waiting.popleft()
-        members = value.items() if isinstance(value, dict) else enumerate(value[:1]) if isinstance(value, list) else ()
-        for step, member in members:
+        for step, member in _members(value):
             visits += 1
             if visits > VISITS_MAX:
                 return

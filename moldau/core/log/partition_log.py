@@ -386,7 +386,12 @@ class PartitionLog(LogReader):
         header = _unpack_header(batch)
         base, length, _, magic, crc, attributes, delta, _, max_timestamp, producer_id, epoch, sequence, count = header
         tail: Buffer = bytes(batch[CRC_FROM:])
-        mask = _INTERNAL_MASK if internal else _TRANSACTIONAL_MASK if transactional else _PLAIN_MASK
+        if internal:
+            mask = _INTERNAL_MASK
+        elif transactional:
+            mask = _TRANSACTIONAL_MASK
+        else:
+            mask = _PLAIN_MASK
         if (
             crc != _crc32c(tail)
             or magic != MAGIC

@@ -59,7 +59,9 @@ class Measure(NamedTuple):
 
     def _excess(self, total: int) -> float:
         """Return the squared distance of a broker's total from the target range."""
-        return (total - self.high) ** 2 if total > self.high else (self.low - total) ** 2 if total < self.low else 0
+        if total > self.high:
+            return (total - self.high) ** 2
+        return (self.low - total) ** 2 if total < self.low else 0
 
 
 def even_out_load(layout: Layout) -> None:

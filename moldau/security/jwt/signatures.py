@@ -82,7 +82,13 @@ def _algorithms(entry: Any) -> tuple[str, ...]:
     if entry.get("use", "sig") != "sig" or not isinstance(operations, list) or "verify" not in operations:
         return ()
     kind = entry.get("kty")
-    possible = _RSA if kind == "RSA" else _CURVES.get(str(entry.get("crv")), ()) if kind == "EC" else ()
+    possible: tuple[str, ...]
+    if kind == "RSA":
+        possible = _RSA
+    elif kind == "EC":
+        possible = _CURVES.get(str(entry.get("crv")), ())
+    else:
+        return ()
     only = entry.get("alg")
     return possible if only is None else tuple(name for name in possible if name == only)
 

@@ -233,7 +233,8 @@ class ConfigView:
             if option.internal and key not in settings:
                 continue
             chosen = self._synonyms(image, key)
-            value = display_value(option, settings[key]) if key in settings else chosen[0].value if chosen else None
+            first_synonym = chosen[0].value if chosen else None
+            value = display_value(option, settings[key]) if key in settings else first_synonym
             rows.append(_broker_entry(option, value, chosen))
         for name, source in (
             (self._node_id, ConfigSource.DYNAMIC_BROKER),

@@ -142,8 +142,11 @@ def words_of(request: Any) -> set[str]:
     """Return all words in a request's strings that could be topic names."""
     if isinstance(request, str):
         return {form for word in _TOPIC.findall(request) for form in (word, word.rstrip("."))}
-    parts = astuple(request) if isinstance(request, Struct) else request if isinstance(request, list) else ()
-    return set().union(*map(words_of, parts))
+    if isinstance(request, Struct):
+        return set().union(*map(words_of, astuple(request)))
+    if isinstance(request, list):
+        return set().union(*map(words_of, request))
+    return set()
 
 
 class RedactedResponse(NamedTuple):

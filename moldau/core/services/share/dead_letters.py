@@ -159,7 +159,7 @@ class DeadLetterQueue:
             else:
                 records, size = _decode(read.data[place.position : place.end_position], max_bytes)
                 is_open = batch.is_transactional and not is_stable
-                transaction = "aborted" if place.is_aborted else "open" if is_open else ""
+                transaction = _transaction_state(is_aborted=place.is_aborted, is_open=is_open)
                 for offset in wanted:
                     if isinstance(records, str):
                         originals[offset] = _Original(records, batch_checksum(batch, offset), transaction)
@@ -271,6 +271,13 @@ def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
 
 
 @lru_cache(maxsize=1)  # the records of a batch often fail one after another
+def _transaction_state(*, is_aborted: bool, is_open: bool) -> str:
+    """Return the word for a record's transaction, or "" if it has none or the transaction is committed."""
+    if is_aborted:
+        return "aborted"
+    return "open" if is_open else ""
+
+
 def _decode(data: bytes, max_bytes: int) -> tuple[Mapping[int, Record] | str, int]:
     """Decode a batch, and return its records by offset together with the decoding cost in bytes.
 

@@ -93,9 +93,12 @@ def parse(record: CoordinatorRecord) -> ConsumerGroupChange | None:
         return None
     kind = ConsumerGroupRecordType(number)
     key, _ = codec.decoder(_KEYS[kind], 0)(record.key, 2, len(record.key))
-    name = (
-        "" if kind in _OF_GROUPS else key.regular_expression if kind is ConsumerGroupRecordType.REGEX else key.member_id
-    )
+    if kind in _OF_GROUPS:
+        name = ""
+    elif kind is ConsumerGroupRecordType.REGEX:
+        name = key.regular_expression
+    else:
+        name = key.member_id
     if record.value is None:
         return ConsumerGroupChange(key.group_id, kind, name, None)
     if record.value[:2] != _VERSION:

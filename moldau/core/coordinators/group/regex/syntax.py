@@ -205,7 +205,8 @@ class _RegexParser:
             counts = (0, 1)
         elif match := self._match(_COUNTS):
             least, comma, most = match.groups()
-            counts = (_count(least), _count(most) if most else None if comma else _count(least))
+            is_unbounded = comma and not most
+            counts = (_count(least), None if is_unbounded else _count(most or least))
             if counts[1] is not None and counts[0] > counts[1]:
                 raise BadPattern(f"invalid repeat count: {match[0]}")
         else:
