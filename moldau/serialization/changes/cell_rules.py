@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from msgspec import inspect as mi
 
 from moldau.serialization.changes.column_types import ColumnType
+from moldau.serialization.changes.time_types import TIME_UNITS
 from moldau.serialization.structs import shapes
 
 # These flags name kinds of JSON values. Do not renumber them, because cached kernels contain the numbers.
@@ -22,7 +23,7 @@ DAY_US = 86_400 * 10**6
 PLAIN_TYPES = ("", "int8", "int16", "int32", "int64", "int", "long", "string", "boolean", "Uuid", "Enum")
 
 _FIRST_US, _LAST_US = -719_162 * DAY_US, 2_932_897 * DAY_US - 1  # the years 1 to 9999
-_UNITS_US = {"Date": DAY_US, "Timestamp": 1000, "MicroTimestamp": 1}
+_UNITS_US = {name: TIME_UNITS[name][1] // 1000 for name in ("Date", "Timestamp", "MicroTimestamp")}
 _KINDS = {mi.BoolType: BOOL, mi.IntType: INT, mi.FloatType: INT | FLOAT, mi.StrType: TEXT, mi.UUIDType: UUID}
 _KINDS |= {mi.DecimalType: DECIMAL, mi.AnyType: BOOL | INT | FLOAT | TEXT}
 

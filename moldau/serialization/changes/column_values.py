@@ -22,6 +22,8 @@ import msgspec
 from msgspec import inspect as mi
 
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
+from moldau.serialization.changes.time_types import DAY_NS, INFINITE_DAYS, INFINITE_TIMESTAMPS
+from moldau.serialization.changes.time_types import TIME_UNITS as TIME_UNITS
 from moldau.serialization.schemas.values import EPOCH, decimal_of
 from moldau.serialization.structs import shapes
 
@@ -31,35 +33,13 @@ Conversion = Callable[[Any], Any]
 load_json = msgspec.json.Decoder(float_hook=Decimal).decode
 dump_json = msgspec.json.Encoder(decimal_format="number").encode
 
-_DAY_NS = 86_400 * 10**9
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 _DECIMALS = ("Decimal", "VariableScaleDecimal")
 _TEMPORAL = (mi.DateType, mi.TimeType, mi.DateTimeType, mi.TimeDeltaType)
 _DOCUMENTS = (mi.DictType, mi.StructType, mi.TypedDictType, mi.DataclassType, mi.CollectionType)
 _NEEDS_SCHEMA = "write the topic with schemas (schemas.enable=true, Avro or JSON Schema)"
 
-# Maps each semantic time type to its Python type and the length of its unit in nanoseconds.
-TIME_UNITS: dict[str, tuple[type, int]] = {
-    "Date": (date, _DAY_NS),
-    "Time": (time, 10**6),
-    "MicroTime": (time, 1000),
-    "NanoTime": (time, 1),
-    "Timestamp": (datetime, 10**6),
-    "MicroTimestamp": (datetime, 1000),
-    "NanoTimestamp": (datetime, 1),
-    "MicroDuration": (timedelta, 1000),
-    "NanoDuration": (timedelta, 1),
-}
-# The numbers that Debezium writes for PostgreSQL's infinities.
-_INFINITIES: dict[type, dict[int, str]] = {
-    date: {2146033979: "infinity", -2147472691: "-infinity"},
-    datetime: {
-        9223372036825200000: "infinity",
-        -9223372036832400000: "-infinity",
-        2**63 - 1: "infinity",
-        -(2**63): "-infinity",
-    },
-}
+_INFINITIES: dict[type, dict[int, str]] = {date: INFINITE_DAYS, datetime: INFINITE_TIMESTAMPS}
 
 
 def temporal(kind: type, unit_ns: int, value: Any) -> Any:
@@ -74,7 +54,7 @@ def temporal(kind: type, unit_ns: int, value: Any) -> Any:
     micros, rest = divmod(value * unit_ns, 1000)
     if rest:
         raise ValueError(f"{value} has nanoseconds, which a {kind.__name__} cannot hold")
-    if kind is time and not 0 <= value * unit_ns < _DAY_NS:
+    if kind is time and not 0 <= value * unit_ns < DAY_NS:
         raise ValueError(f"{value} is not a time of day; declare the field as a timedelta")
     try:
         span = timedelta(microseconds=micros)
@@ -83,7 +63,9 @@ def temporal(kind: type, unit_ns: int, value: Any) -> Any:
         moment = EPOCH + span
     except OverflowError:
         raise ValueError(f"{value} is outside the years 1 to 9999") from None
-    return moment if kind is datetime else moment.date() if kind is date else moment.time()
+    if kind is datetime:
+        return moment
+    return moment.date() if kind is date else moment.time()
 
 
 def decimal(column: ColumnType, value: Any) -> Decimal:

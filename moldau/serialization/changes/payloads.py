@@ -11,7 +11,8 @@ import msgspec
 
 from moldau.serialization.changes import column_types
 from moldau.serialization.changes.column_types import MSGPACK_TYPE, UNKNOWN_TYPE, ColumnType
-from moldau.serialization.changes.column_values import TIME_UNITS, load_json
+from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.time_types import TIME_UNITS
 from moldau.serialization.schemas.values import ReadOptions, TypedReader
 from moldau.serialization.wire_format import prefix_size
 

@@ -25,25 +25,26 @@ from moldau.connect.converters.json_payloads import to_payload
 from moldau.connect.converters.logical_types import PRECISION, clock_text, scaled
 from moldau.connect.records import Schema
 from moldau.connect.sql.values import ColumnKind, abbreviate_value, column_type, kind_of, text_of
+from moldau.serialization.changes.time_types import (
+    INFINITE_DAYS,
+    INFINITE_TEXTS,
+    INFINITE_TIMESTAMPS,
+    TIME_PACKAGE,
+    TIME_UNITS,
+)
 
 Reader = Callable[[Any], Any]
 
 _EPOCH = datetime(1970, 1, 1)
 _DAY_US = 86_400_000_000
 _CYCLE_US = 146_097 * _DAY_US  # the calendar repeats every 400 years
-# What Debezium sends for PostgreSQL's infinities, in its several modes and versions.
-_INFINITIES = {
-    **dict.fromkeys((9223372036825200000, 2**63 - 1, "+292278994-08-16T23:00:00Z", "+5877611-06-21Z"), "infinity"),
-    **dict.fromkeys((-9223372036832400000, -(2**63), "-292275055-05-16T23:00:00Z", "-5877611-06-22Z"), "-infinity"),
-}
-_INFINITE_DAYS = {2146033979: "infinity", -2147472692: "infinity", -2147472691: "-infinity"}
 _SIGNED_YEAR = re.compile(r"([-+][0-9]{4,}|0000)(-[0-9]{2}-[0-9]{2})(?:T([0-9:.]+))?Z")
 _NUMBER_KINDS = (ColumnKind.INTEGER, ColumnKind.DECIMAL, ColumnKind.FLOAT)
 _SQLITE_DIGITS = 15
 _MYSQL_BITS = 64
 _SRID_FLAG = 0x20000000  # In PostGIS's extended WKB, this bit of the type code says that an SRID follows.
 
-_TIME = "io.debezium.time."
+_TIME = TIME_PACKAGE
 _DATA = "io.debezium.data."
 _DECIMAL = f"{_DATA}VariableScaleDecimal"
 _BITS = f"{_DATA}Bits"
@@ -57,17 +58,10 @@ INSTANTS = {
     "microseconds": Schema("int64", name="moldau.connect.EpochMicros"),
     "nanoseconds": Schema("int64", name="moldau.connect.EpochNanos"),
 }
+_MEANINGS: dict[type, str] = {date: "date", time: "time", datetime: "timestamp", timedelta: "duration"}
 # For each type that is encoded as a number: its meaning, and its unit in nanoseconds.
-_NUMBERS = {
-    f"{_TIME}Date": ("date", _DAY_US * 1000),
-    f"{_TIME}Time": ("time", 1_000_000),
-    f"{_TIME}MicroTime": ("time", 1000),
-    f"{_TIME}NanoTime": ("time", 1),
-    f"{_TIME}Timestamp": ("timestamp", 1_000_000),
-    f"{_TIME}MicroTimestamp": ("timestamp", 1000),
-    f"{_TIME}NanoTimestamp": ("timestamp", 1),
-    f"{_TIME}MicroDuration": ("duration", 1000),
-    f"{_TIME}NanoDuration": ("duration", 1),
+_NUMBERS: dict[str | None, tuple[str, int]] = {
+    **{_TIME + name: (_MEANINGS[kind], unit_ns) for name, (kind, unit_ns) in TIME_UNITS.items()},
     INSTANTS["microseconds"].name: ("instant", 1000),
     INSTANTS["nanoseconds"].name: ("instant", 1),
 }
@@ -166,25 +160,11 @@ def reader(
     name = schema.name or ""
     is_captured = captured or is_flattened
     if schema.type == "array" and schema.items is not None:
-        if isinstance(column, sa.ARRAY):
-            item = reader(schema.items, column.item_type, family, captured=captured)
-        elif name in (f"{_DATA}FloatVector", f"{_DATA}DoubleVector") and kind is ColumnKind.OTHER:
-            return _only(list, text_of)
-        else:
-            is_decoded = captured or schema.items.name == _DECIMAL
-            item = reader(schema.items, sa.Text(), family, captured=True) if is_decoded else None
-        return item and partial(_items, item)
+        return _array_reader(name, schema.items, column, family, captured=captured)
     if isinstance(column, postgresql.HSTORE):
         return _hstore if schema.type == "map" or name == f"{_DATA}Json" else None
     if name in _NUMBERS:
-        meaning, unit_ns = _NUMBERS[name]
-        if isinstance(column, postgresql.INTERVAL):
-            return _only(int, partial(_interval, name, meaning, unit_ns))
-        if kind in (*_NUMBER_KINDS, ColumnKind.JSON):
-            return None
-        if meaning == "duration" and not isinstance(column, sa.Date | sa.Time | sa.DateTime):
-            return None
-        return partial(_temporal, name, meaning, unit_ns)
+        return _time_reader(name, column)
     if schema.type in ("date", "time", "timestamp") and kind in _NUMBER_KINDS and is_captured:
         return partial(_time_number, schema)
     if name in _ISO_TEXTS and kind not in (ColumnKind.TEXT, ColumnKind.JSON):
@@ -193,6 +173,38 @@ def reader(
         return None
     if kind is ColumnKind.BYTES and schema.type == "string" and binary_mode in ("hex", "base64-url-safe"):
         return _only(str, bytes.fromhex if binary_mode == "hex" else base64.urlsafe_b64decode)
+    return _data_reader(schema, column, family, is_captured=is_captured)
+
+
+def _array_reader(name: str, items: Schema, column: TypeEngine[Any], family: str, *, captured: bool) -> Reader | None:
+    """Return the conversion of an array for a column, or None. `name` is the name of the array's schema."""
+    if isinstance(column, sa.ARRAY):
+        item = reader(items, column.item_type, family, captured=captured)
+    elif name in (f"{_DATA}FloatVector", f"{_DATA}DoubleVector") and kind_of(column) is ColumnKind.OTHER:
+        return _only(list, text_of)
+    elif captured or items.name == _DECIMAL:
+        item = reader(items, sa.Text(), family, captured=True)
+    else:
+        return None
+    return item and partial(_items, item)
+
+
+def _time_reader(name: str, column: TypeEngine[Any]) -> Reader | None:
+    """Return the conversion of a time that is encoded as a number, or None if the column stores the number."""
+    meaning, unit_ns = _NUMBERS[name]
+    if isinstance(column, postgresql.INTERVAL):
+        return _only(int, partial(_interval, name, meaning, unit_ns))
+    if kind_of(column) in (*_NUMBER_KINDS, ColumnKind.JSON):
+        return None
+    if meaning == "duration" and not isinstance(column, sa.Date | sa.Time | sa.DateTime):
+        return None
+    return partial(_temporal, name, meaning, unit_ns)
+
+
+def _data_reader(schema: Schema, column: TypeEngine[Any], family: str, *, is_captured: bool) -> Reader | None:
+    """Return the conversion of a decimal, bits, bytes or a geometry for a column, or None if none is needed."""
+    kind = kind_of(column)
+    name = schema.name
     if name == _DECIMAL:
         return _only(dict, _decimal)
     if name == _BITS and kind is not ColumnKind.BYTES:
@@ -267,8 +279,9 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
         return value
     if meaning == "duration":
         raise ValueError(f"the {name} {value} is out of range for its column")
-    if meaning != "time" and (infinity := (_INFINITE_DAYS if meaning == "date" else _INFINITIES).get(value)):
-        return infinity
+    infinities = INFINITE_DAYS if meaning == "date" else INFINITE_TIMESTAMPS
+    if meaning != "time" and value in infinities:
+        return infinities[value]
     micros = _micros(name, unit_ns, value)
     if meaning == "time":
         if 0 <= micros < _DAY_US:
@@ -281,7 +294,9 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
         cycles, rest = divmod(micros, _CYCLE_US)
         at = _EPOCH + timedelta(0, 0, rest)
         return _far(at.year + 400 * cycles, f"{at:-%m-%d}" if meaning == "date" else f"{at:-%m-%d %H:%M:%S.%f}")
-    return at.date() if meaning == "date" else at.replace(tzinfo=UTC) if meaning == "instant" else at
+    if meaning == "date":
+        return at.date()
+    return at.replace(tzinfo=UTC) if meaning == "instant" else at
 
 
 def _far(year: int, rest: str) -> str:
@@ -291,8 +306,8 @@ def _far(year: int, rest: str) -> str:
 
 def _iso_text(is_zoned: bool, value: str) -> str:
     """Rewrite Debezium's ISO 8601 text, including infinities and distant years, for the database."""
-    if value in _INFINITIES:
-        return _INFINITIES[value]
+    if value in INFINITE_TEXTS:
+        return INFINITE_TEXTS[value]
     if far := _SIGNED_YEAR.fullmatch(value):
         return _far(int(far[1]), far[2] + (f" {far[3]}{'+00' * is_zoned}" if far[3] else ""))
     return value if is_zoned else value.removesuffix("Z")  # Debezium appends Z even to types that have no zone.

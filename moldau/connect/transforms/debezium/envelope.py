@@ -6,13 +6,12 @@ from typing import Any
 
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import fields_of, parsed
+from moldau.serialization.changes.time_types import TIME_PACKAGE, TIMESTAMP_UNITS_PER_SECOND
 from moldau.serialization.changes.wrappers import is_table_change
 
 # The number of units per second for each numeric timestamp type, by schema name.
 UNITS_PER_SECOND: dict[str | None, int] = {
-    "io.debezium.time.Timestamp": 10**3,
-    "io.debezium.time.MicroTimestamp": 10**6,
-    "io.debezium.time.NanoTimestamp": 10**9,
+    TIME_PACKAGE + name: units for name, units in TIMESTAMP_UNITS_PER_SECOND.items()
 }
 
 

@@ -14,12 +14,12 @@ from moldau.connect.transforms.base import Record, Transform, TransformFailed
 from moldau.connect.transforms.data import fields_of
 from moldau.connect.transforms.debezium.envelope import envelope_of
 from moldau.connect.transforms.schemas import SchemaCache
+from moldau.serialization.changes.time_types import JDBC_INFINITIES, TIME_PACKAGE, TIMESTAMP_UNITS_PER_SECOND
 
 _RULES = "source:TABLE, topic:TOPIC or just the name, each optionally followed by :FIELD"
 _EPOCH = datetime(1970, 1, 1)
-_PER_SECOND = {"Timestamp": 10**3, "MicroTimestamp": 10**6, "NanoTimestamp": 10**9}
 # PostgreSQL's infinite timestamps as the capture connector writes them: as text, or as the JDBC driver's numbers.
-_INFINITIES = ("infinity", "-infinity", 9223372036825200000, -9223372036832400000)
+_INFINITIES = ("infinity", "-infinity", *JDBC_INFINITIES)
 _ZONED = re.compile(r"(.*\d\d:\d\d:\d\d)(\.\d+)?(Z|[-+][\d:]+)")
 
 _Conversions = Mapping[str, Mapping[str, Callable[[Any], Any]]]  # keyed by "before" or "after", and then by column
@@ -92,10 +92,10 @@ class TimezoneConverter(Transform):
 
     def _conversion(self, schema: Schema) -> Callable[[Any], Any] | None:
         """Return the time zone conversion for values of this schema. Return None if it is not a supported time type."""
-        kind = (schema.name or "").removeprefix("io.debezium.time.")
+        kind = (schema.name or "").removeprefix(TIME_PACKAGE)
         if schema.type == "timestamp":
             return self._timestamp
-        if per_second := _PER_SECOND.get(kind):
+        if per_second := TIMESTAMP_UNITS_PER_SECOND.get(kind):
             return lambda number: self._number(number, per_second)
         return {"ZonedTimestamp": self._zoned_timestamp, "ZonedTime": self._zoned_time}.get(kind)
 

@@ -25,6 +25,7 @@ from moldau.connect.cdc.postgresql.catalog import Type
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.values import geometry, literals, temporal
 from moldau.connect.records import Schema
+from moldau.serialization.changes import time_types
 from moldau.serialization.schemas.values import iso_date
 
 Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a value that the schema cannot hold
@@ -33,11 +34,11 @@ _ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)
 _INT32_MAX = 2**31 - 1
 _INT64_MAX = 2**63 - 1
 # The values that Debezium uses for `infinity` and `-infinity`.
-_INFINITE_TIMESTAMPS = {b"infinity": 9223372036825200000, b"-infinity": -9223372036832400000}
-_INFINITE_COUNTS = {b"infinity": _INT64_MAX, b"-infinity": -_INT64_MAX - 1}
-_INFINITE_ISO = {b"infinity": "+292278994-08-16T23:00:00Z", b"-infinity": "-292275055-05-16T23:00:00Z"}
-_INFINITE_ISO_DATES = {b"infinity": "+5877611-06-21Z", b"-infinity": "-5877611-06-22Z"}
-_INFINITE_DATES = {b"infinity": 2146033979, b"-infinity": -2147472691}
+_INFINITE_TIMESTAMPS = time_types.JDBC_INFINITIES.by_name()
+_INFINITE_COUNTS = time_types.INT64_INFINITIES.by_name()
+_INFINITE_ISO = time_types.ISO_TIMESTAMP_INFINITIES.by_name()
+_INFINITE_ISO_DATES = time_types.ISO_DATE_INFINITIES.by_name()
+_INFINITE_DATES = time_types.DATE_INFINITIES.by_name()
 _SPECIAL_NUMBERS = {b"NaN": "NAN", b"Infinity": "POSITIVE_INFINITY", b"-Infinity": "NEGATIVE_INFINITY"}
 _FUNCTION_CALL = re.compile(r"\(*[\w.]+\(.*|CURRENT_(DATE|TIME).*|LOCALTIME.*", re.DOTALL)
 
@@ -160,7 +161,6 @@ class ColumnTypes:
         Return None for an unknown type.
         """
         settings = self._settings
-        digits = 6 if modifier < 0 else modifier
         match name:
             case "text" | "varchar" | "bpchar":
                 return _text(schemas.STRING, b"")._replace(length=_INT32_MAX if modifier < 0 else modifier - 4, scale=0)
@@ -182,6 +182,13 @@ class ColumnTypes:
             case "hstore":
                 unchanged = msgspec.json.encode(self.placeholder(ColumnType(_HSTORE_MAP, literals.hstore))).decode()
                 return ColumnType(schemas.JSON, literals.hstore_json, placeholder=unchanged)
+        return self._temporal(name, modifier)
+
+    def _temporal(self, name: str, modifier: int) -> ColumnType | None:
+        """Return the type mapping of an interval, a date, a time or a timestamp, or None for any other type."""
+        settings = self._settings
+        digits = 6 if modifier < 0 else modifier
+        match name:
             case "interval" if settings.interval_mode == "string":
                 return ColumnType(schemas.INTERVAL, temporal.iso_interval, zero=b"PT0S")
             case "interval":
