@@ -78,6 +78,11 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
         return [to_payload(item, numeric, None if schema is None else schema.items, with_schema) for item in value]
     if isinstance(value, bytes):
         return bytes(value)  # msgspec rejects subclasses of bytes
+    return _logical_payload(value, numeric, schema, with_schema)
+
+
+def _logical_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bool) -> Any:
+    """Return a decimal, a date, a time or a timestamp in its JSON form."""
     is_number = numeric and not with_schema and isinstance(value, Decimal) and value.is_finite()
     if schema is not None and needs_text(schema) and not is_number:
         return to_text(value)

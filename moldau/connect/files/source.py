@@ -319,26 +319,39 @@ class FileSource(FileSettings, SourceConnector):
         self._pace(follower, time.thread_time() - began)
         for block in blocks:
             if block.is_skipped:
-                self.counts["skipped_files"] += 1
-                if self._headers is not None:
-                    # Remember the CSV header, in case the file is later truncated and continues without a header.
-                    self._headers.of(block)
-                self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
+                self._queue_skipped(block, now_ms)
         wanted = [block for block in blocks if not block.is_skipped]
         if self.container_format is None:  # A container's lines are checked after their parts are joined.
             self._check_encoding(wanted)
         if self._joiner is None:
             self._queue_lines(wanted, now_ms)
         else:
-            for block in wanted:
-                if block.long_line is None or self.container_format is not None:
-                    self._queue_joined(self._joiner.add(block, now_ms), now_ms)
-                else:
-                    self._queue_joined(self._joiner.end(block.key), now_ms)
-                    self._queue_lines([block], now_ms)
+            self._join(self._joiner, wanted, now_ms)
             is_end = self.once and not blocks
             released = self._joiner.flush() if is_end else self._joiner.overdue(now_ms, follower.has_more)
             self._queue_joined(released, now_ms)
+        self._queue_offset_changes(follower, now_ms, has_read=bool(blocks))
+        return bool(blocks)
+
+    def _queue_skipped(self, block: LineBlock, now_ms: int) -> None:
+        """Count a file whose existing lines are skipped, and queue the offset after those lines."""
+        self.counts["skipped_files"] += 1
+        if self._headers is not None:
+            # Remember the CSV header, in case the file is later truncated and continues without a header.
+            self._headers.of(block)
+        self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
+
+    def _join(self, joiner: RecordJoiner, blocks: list[LineBlock], now_ms: int) -> None:
+        """Pass blocks of lines to the joiner, and queue the records that they complete."""
+        for block in blocks:
+            if block.long_line is None or self.container_format is not None:
+                self._queue_joined(joiner.add(block, now_ms), now_ms)
+            else:
+                self._queue_joined(joiner.end(block.key), now_ms)
+                self._queue_lines([block], now_ms)
+
+    def _queue_offset_changes(self, follower: FileFollower, now_ms: int, *, has_read: bool) -> None:
+        """Queue the offsets that change without new records, and warn of the files that the follower has noticed."""
         holder = self._joiner or self._events
         held = () if holder is None else holder.generations
         for generation, at, closed in follower.generations.take_closed_changes(held):
@@ -346,7 +359,7 @@ class FileSource(FileSettings, SourceConnector):
         if self._skipping_since_ms is not None and not follower.is_skipping:
             self._batches.append(offsets.started_batch(self._skipping_since_ms))
             self._skipping_since_ms = None
-        if not self._has_run and not blocks and not held:
+        if not self._has_run and not has_read and not held:
             self._batches.append(offsets.started_batch(now_ms))
         self._has_run = True
         self._warn_of_files(follower.notices)
@@ -354,7 +367,6 @@ class FileSource(FileSettings, SourceConnector):
             self._batches.append(offsets.removal_batch(key, generation))
             if self._headers is not None:
                 self._headers.forget(key, generation)
-        return bool(blocks)
 
     def _check_encoding(self, blocks: list[LineBlock]) -> None:
         """Count the blocks that have invalid bytes, and warn of their files."""

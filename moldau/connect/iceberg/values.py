@@ -171,6 +171,11 @@ def _fitted(value: Any, field: pa.Field) -> Any:
         return _time(value, target)
     if type(value) in (int, float, Decimal):
         return _number(value, target)
+    return _other_scalar(value, target)
+
+
+def _other_scalar(value: Any, target: pa.DataType) -> Any:
+    """Convert the name of a non-finite float, a UUID, bytes or a boolean. Raise one of UNWRITABLE for anything else."""
     if type(value) is str and pa.types.is_floating(target) and value in NON_FINITE:
         return NON_FINITE[value]
     if target == pa.uuid():
@@ -207,7 +212,11 @@ def _number(value: int | float | Decimal, target: pa.DataType) -> Any:
 
 def _time(value: Any, target: pa.DataType) -> date | time:
     """Convert a time, ISO 8601 text, or the milliseconds of a timestamp. A timestamp without a zone is in UTC."""
-    kind: Any = datetime if pa.types.is_timestamp(target) else date if pa.types.is_date(target) else time
+    kind: Any = time
+    if pa.types.is_timestamp(target):
+        kind = datetime
+    elif pa.types.is_date(target):
+        kind = date
     if type(value) is str and not _NANOSECONDS.search(value):
         value = kind.fromisoformat(value)
     elif type(value) is int and not is_in_seconds(value):

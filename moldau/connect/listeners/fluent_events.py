@@ -29,6 +29,7 @@ _SECONDS_MAX = 10**11  # This is in the year 5138. Larger timestamps are assumed
 _MILLISECONDS_MAX = 1000 * _SECONDS_MAX
 _GROUP_STARTS = (-1, (1 << 32) - 1, (1 << 64) - 1)  # the time -1, in signed and unsigned encodings
 _GROUP_ENDS = (-2, (1 << 32) - 2, (1 << 64) - 2)
+_GROUP_MARKERS = (*_GROUP_STARTS, *_GROUP_ENDS)
 _OTLP_FIELDS = ("severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags")
 _OTLP_ID_BYTES = {"trace_id": 16, "span_id": 8}
 
@@ -62,12 +63,8 @@ class FluentEvents:
         """
         try:
             entry = reader.next_value(bare_size=2 if is_bare else None)
-        except TooLarge as error:
-            self._values.reject(own, error)
-            return None
-        except Malformed as error:
-            self._values.note_irregular(own, f"the rest of its request is kept as text, because {error}")
-            return FluentEvent(None, own, {"message": reader.rest_as_text()})
+        except (TooLarge, Malformed) as error:
+            return self._unreadable(reader, own, error)
         if reader.was_too_deep:
             self._values.note_irregular(own, TOO_DEEP)
         if type(entry) is not list or len(entry) != 2:
@@ -84,21 +81,47 @@ class FluentEvents:
         nanoseconds = 0
         if type(moment) is Extension and moment.code == 0 and len(moment.data) == _EVENT_TIME.size:
             seconds, nanoseconds = _EVENT_TIME.unpack(moment.data)
-        if seconds in _GROUP_STARTS and (metadata is not None or record.keys() <= {"resource", "scope"}):
-            self._group = {name: _with_attributes_inline(part) for name, part in record.items()}
+        if seconds in _GROUP_MARKERS and self._take_group_marker(seconds, metadata, record):
             return None
-        if seconds in _GROUP_ENDS and not record:
-            self._group = {}
-            return None
-        if self._group:
-            record |= renamed(self._group, record)
-        if metadata:
-            own = own | {"metadata": metadata}
-            if type(metadata) is dict and type(otlp := metadata.get("otlp")) is dict:
-                _add_otlp_fields(record, otlp, reader)
+        if self._group or metadata:
+            own = self._add_group_and_metadata(reader, own, record, metadata)
         # A time of 0 means that the time of arrival should be used.
         if type(seconds) in (int, float) and 0 <= seconds < _SECONDS_MAX:
             return FluentEvent(round(seconds * 1000) + nanoseconds // 1_000_000 or None, own, record)
+        return self._with_unusual_time(moment, own, record)
+
+    def _unreadable(self, reader: Reader, own: dict[str, Any], error: TooLarge | Malformed) -> FluentEvent | None:
+        """Reject an entry that is too large. For a malformed entry, return the rest of the request as text."""
+        if isinstance(error, TooLarge):
+            self._values.reject(own, error)
+            return None
+        self._values.note_irregular(own, f"the rest of its request is kept as text, because {error}")
+        return FluentEvent(None, own, {"message": reader.rest_as_text()})
+
+    def _take_group_marker(self, seconds: Any, metadata: Any, record: dict[str, Any]) -> bool:
+        """Begin or end a group if the entry is a group marker, and return whether it is one."""
+        if seconds in _GROUP_STARTS and (metadata is not None or record.keys() <= {"resource", "scope"}):
+            self._group = {name: _with_attributes_inline(part) for name, part in record.items()}
+            return True
+        if seconds in _GROUP_ENDS and not record:
+            self._group = {}
+            return True
+        return False
+
+    def _add_group_and_metadata(
+        self, reader: Reader, own: dict[str, Any], record: dict[str, Any], metadata: Any
+    ) -> dict[str, Any]:
+        """Add the group's fields and the metadata's OTLP fields to `record`. Return `own` with the metadata."""
+        if self._group:
+            record |= renamed(self._group, record)
+        if not metadata:
+            return own
+        if type(metadata) is dict and type(otlp := metadata.get("otlp")) is dict:
+            _add_otlp_fields(record, otlp, reader)
+        return own | {"metadata": metadata}
+
+    def _with_unusual_time(self, moment: Any, own: dict[str, Any], record: dict[str, Any]) -> FluentEvent:
+        """Return the event for an entry whose time is not in seconds. An invalid time is kept in `timestamp_`."""
         time_ms = None if moment is None else self._values.read_time(str(moment))
         if moment is not None and (time_ms is None or time_ms >= _MILLISECONDS_MAX):
             self._values.note_irregular(own, "its time is not valid, and is kept in the field timestamp_")

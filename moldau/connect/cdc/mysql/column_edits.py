@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from moldau.connect.cdc.mysql.known_tables import KnownTable
-from moldau.connect.cdc.mysql.sql.column_types import keeps_values, retyped
+from moldau.connect.cdc.mysql.sql.column_types import ColumnType, keeps_values, retyped
 from moldau.connect.cdc.mysql.sql.ddl import ColumnEdit
 
 
@@ -54,20 +54,34 @@ def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callabl
         if old is not None and (old_type is None or not before.is_exact):
             if stays or is_captured(old):
                 causes.append(f"the column {old} was changed, and its earlier definition is not known")
-        elif edit.new is None:
-            if old in key:
-                causes.append(f"the key column {old} was dropped")
-        elif not stays:
-            continue
-        elif edit.new.lower() in dropped:
-            causes.append(f"the column {edit.new} was dropped and added again")
-        elif edit.sets_values or (old is not None and not is_captured(old)):
-            causes.append(f"existing rows got values for the column {edit.new}")
-        elif old_type and edit.type and not keeps_values(old_type, edit.type):
-            causes.append(f"the new type of the column {edit.new} may have changed its values")
+        elif edit.new is None and old in key:
+            causes.append(f"the key column {old} was dropped")
+        elif stays and (cause := _why_values_differ(edit, old, old_type, dropped, is_captured)):
+            causes.append(cause)
     columns = kept | added
     new_key = None if before.key is None else tuple(filter(None, (new_names.get(name, name) for name in key)))
     dropped -= {name.lower() for name in columns}
     after = KnownTable(columns, new_key, is_exact, dropped=tuple(sorted(dropped)))
     earlier = {new: kind for old, kind in before.columns.items() if (new := new_names.get(old, old))}
     return Edited(after, steps, next(iter(causes), None), list(filter(is_captured, retyped(earlier, added))))
+
+
+def _why_values_differ(
+    edit: ColumnEdit,
+    old: str | None,
+    old_type: ColumnType | None,
+    dropped: set[str],
+    is_captured: Callable[[str], bool],
+) -> str | None:
+    """Return why a column that exists after the edit may have values that were never sent, or None if it has none.
+
+    `old` is the column's earlier name, as the table spelled it. `dropped` has names in lower case.
+    """
+    assert edit.new is not None
+    if edit.new.lower() in dropped:
+        return f"the column {edit.new} was dropped and added again"
+    if edit.sets_values or (old is not None and not is_captured(old)):
+        return f"existing rows got values for the column {edit.new}"
+    if old_type and edit.type and not keeps_values(old_type, edit.type):
+        return f"the new type of the column {edit.new} may have changed its values"
+    return None

@@ -53,6 +53,8 @@ _BLOB = 252
 _STRING = 254
 _GEOMETRY = 255
 _OLD_TIMES = (7, 11, 12)
+_NUMBER_TYPES = (*_INTEGERS, *_FLOATS, _DECIMAL, _YEAR)
+_TIME_TYPES = (_DATE, *_TIMES, *_OLD_TIMES)
 _PARAMETER_BYTES = {
     **dict.fromkeys((*_FLOATS, *_TIMES, _VECTOR, _JSON, _BLOB, _COMPRESSED_BLOB, _GEOMETRY), 1),
     **dict.fromkeys((_VARCHAR, _COMPRESSED_VARCHAR, _BIT, _DECIMAL, _STRING), 2),
@@ -147,25 +149,13 @@ class TableMap:
 
     def _column(self, kind: int, parameters: bytes, declared: str | None) -> tuple[dict[str, Any], Reader]:
         """Return the attributes and the value decoder of the next column, given its binlog type code."""
-        if kind in _INTEGERS:
-            name, size = _INTEGERS[kind]
-            unsigned = next(self._signs)
-            return {"type": name, "unsigned": unsigned}, cells.integer(size, unsigned=unsigned)
-        if kind in _FLOATS:
-            return {"type": _FLOATS[kind][0], "unsigned": next(self._signs)}, cells.fixed(_FLOATS[kind][1])
-        if kind == _DECIMAL:
-            digits = {"length": parameters[0], "scale": parameters[1]}
-            return {"type": "decimal", "unsigned": next(self._signs), **digits}, cells.decimal(*parameters)
-        if kind == _YEAR:
-            next(self._signs)
-            return {"type": "year"}, cells.year
+        if kind in _NUMBER_TYPES:
+            return self._number(kind, parameters)
         if kind == _BIT:
             length = parameters[1] * 8 + parameters[0]
             return {"type": "bit", "length": length}, cells.bits(length)
-        if kind == _DATE:
-            return {"type": "date"}, cells.date
-        if kind in _TIMES:
-            return {"type": _TIMES[kind][0], "length": parameters[0] or None}, _TIMES[kind][1](parameters[0])
+        if kind in _TIME_TYPES:
+            return self._time(kind, parameters)
         if kind == _JSON:
             return {"type": "json"}, cells.sized(parameters[0], json_text)
         if kind == _VECTOR:
@@ -179,11 +169,32 @@ class TableMap:
             return self._enumerated(*parameters)
         if kind in (_STRING, _VARCHAR, _COMPRESSED_VARCHAR, _BLOB, _COMPRESSED_BLOB):
             return self._string(kind, parameters, declared)
+        raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add the table to table.exclude.list")
+
+    def _number(self, kind: int, parameters: bytes) -> tuple[dict[str, Any], Reader]:
+        """Return the attributes and the value decoder of a numeric or YEAR column."""
+        unsigned = next(self._signs)  # The event has a sign for YEAR too.
+        if kind in _INTEGERS:
+            name, size = _INTEGERS[kind]
+            return {"type": name, "unsigned": unsigned}, cells.integer(size, unsigned=unsigned)
+        if kind in _FLOATS:
+            name, code = _FLOATS[kind]
+            return {"type": name, "unsigned": unsigned}, cells.fixed(code)
+        if kind == _DECIMAL:
+            digits = {"length": parameters[0], "scale": parameters[1]}
+            return {"type": "decimal", "unsigned": unsigned, **digits}, cells.decimal(*parameters)
+        return {"type": "year"}, cells.year
+
+    def _time(self, kind: int, parameters: bytes) -> tuple[dict[str, Any], Reader]:
+        """Return the attributes and the value decoder of a date or time column. Raise Unreadable for an old format."""
         if kind in _OLD_TIMES:
             raise Unreadable(
                 f"{self._id} has times in an old format; run ALTER TABLE {self._id} FORCE, and reset the offsets"
             )
-        raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add the table to table.exclude.list")
+        if kind == _DATE:
+            return {"type": "date"}, cells.date
+        name, reader = _TIMES[kind]
+        return {"type": name, "length": parameters[0] or None}, reader(parameters[0])
 
     def _enumerated(self, kind: int, size: int) -> tuple[dict[str, Any], Reader]:
         """Return the attributes and the value decoder of an ENUM or SET column."""

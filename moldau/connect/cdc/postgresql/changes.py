@@ -7,6 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.names import TableId
@@ -54,6 +55,15 @@ _OPS = {INSERT: "c", UPDATE: "u", DELETE: "d"}
 # Called before the first change of a captured table is decoded. The flag says whether the change lacks key columns. The
 # callback may set `ChangeDecoder.snapshot`.
 Announce = Callable[[TableId, bool], None]
+
+
+class _Change(NamedTuple):
+    """An insert, update or delete of one row."""
+
+    table: CapturedTable
+    kind: int
+    old: RawRow | None
+    new: RawRow | None
 
 
 class ChangeDecoder:
@@ -392,36 +402,43 @@ class ChangeDecoder:
         if tuple_kind != pgoutput.NEW_ROW:
             old = row
             new = table.read_tuple(data, end)[0] if kind == UPDATE else None
-        if table is self._signal_table:
-            if kind == INSERT and not is_repeated:
-                self._signal(row)
-            if not self._settings.captures(table.id):
-                return []
+        if table is self._signal_table and not self._take_signal(table, kind, row, is_repeated=is_repeated):
+            return []
         if new is not None:
             _complete(table, old, new, is_partial, self._live.xid or 0)
             if table.hides_old_keys and kind == UPDATE:
                 self._note_hidden_key(table)
         elif not table.has_logged_key and "d" not in self._skipped:
             return self._skip_keyless_delete(table)
-        if self.snapshot is not None:
-            was_unread = self.snapshot.will_read(table, old or row)
-            is_unread = was_unread if old is None or new is None else self.snapshot.will_read(table, new)
-            if was_unread and is_unread:
+        # Most changes need no adjustment. Test for that here, so that they do not pay for the call.
+        is_being_read = self.snapshot is not None or table.id == self.incremental.watched
+        if is_being_read or oid in self._generated or table.has_deferrable_key:
+            change = self._adjusted(_Change(table, kind, old, new), self._generated.get(oid), messages, index)
+            if change is None:
                 return []
-            if was_unread and new is not None:
-                kind = INSERT
-                old = None
-                table.fetch_unchanged(new, self._live.xid or 0, moves=True)
-            elif is_unread:
-                kind = DELETE
-                new = None
-        generated = self._generated.get(oid)
+            table, kind, old, new = change
+        encoded = self._encoded(table, kind, old, new, lsn)
+        records = encoded or self._context.finished(self._plain(table, kind, old, new, lsn))
+        return [] if is_repeated else records
+
+    def _take_signal(self, table: CapturedTable, kind: int, row: RawRow, *, is_repeated: bool) -> bool:
+        """Queue the signal in a new row of the signal table. Return whether that table's changes are captured too."""
+        if kind == INSERT and not is_repeated:
+            self._signal(row)
+        return self._settings.captures(table.id)
+
+    def _adjusted(
+        self, change: _Change, generated: GeneratedColumns | None, messages: Sequence[bytes], index: int
+    ) -> _Change | None:
+        """Adjust a change for running snapshots, generated columns and a deferrable key. Return None to skip it."""
+        if self.snapshot is not None:
+            if (visible := self._outside_snapshot(self.snapshot, change)) is None:
+                return None
+            change = visible
+        table, kind, old, new = change
         values = None
         if generated is not None and new is not None:
-            if generated not in self._fetched:
-                self._fetched.append(generated)
-                generated.fetch(messages[index:], self._live.xid or 0)
-            values = generated.values(new)
+            values = self._generated_values(generated, new, messages, index)
         if table.id == self.incremental.watched:
             if generated is None:
                 self._overtake_chunk(table, old, new)
@@ -429,16 +446,39 @@ class ChangeDecoder:
                 self._overtake_chunk(generated.table, *generated.widened(old, new, values))
         if table.has_deferrable_key and not self._deferrable.follow(table, old, new):
             if new is None:
-                return []
+                return None
             kind = INSERT
             old = None
         if generated is not None and values is not None:
             table = generated.table
             old, new = generated.widened(old, new, values)
-        records = self._encoded(table, kind, old, new, lsn)
-        if records is None:
-            records = self._context.finished(self._plain(table, kind, old, new, lsn))
-        return [] if is_repeated else records
+        return _Change(table, kind, old, new)
+
+    def _outside_snapshot(self, snapshot: Snapshot, change: _Change) -> _Change | None:
+        """Return the part of a change that the snapshot will not read, or None if the snapshot covers all of it.
+
+        An update that moves a row out of the unread range becomes an insert. The opposite move becomes a delete.
+        """
+        table, _, old, new = change
+        was_unread = snapshot.will_read(table, new if old is None else old)
+        is_unread = was_unread if old is None or new is None else snapshot.will_read(table, new)
+        if was_unread and is_unread:
+            return None
+        if was_unread and new is not None:
+            table.fetch_unchanged(new, self._live.xid or 0, moves=True)
+            return _Change(table, INSERT, old=None, new=new)
+        if is_unread:
+            return _Change(table, DELETE, old=old, new=None)
+        return change
+
+    def _generated_values(
+        self, generated: GeneratedColumns, new: RawRow, messages: Sequence[bytes], index: int
+    ) -> RawRow | None:
+        """Return the values of a row's generated columns. The first call fetches them for the rest of the batch."""
+        if generated not in self._fetched:
+            self._fetched.append(generated)
+            generated.fetch(messages[index:], self._live.xid or 0)
+        return generated.values(new)
 
     def _encoded(
         self, table: CapturedTable, kind: int, old: RawRow | None, new: RawRow | None, lsn: int

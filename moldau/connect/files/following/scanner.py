@@ -73,28 +73,10 @@ class FileScanner:
             self._new_files.continue_in_inode(path)
         touched += [tracked[matched[path].id] for path in new if matched[path].id in tracked]
         listings = self._listings()
-        for tracker in touched:
-            if was_copied_and_rewritten(
-                self._new_files.search_context, listings, tracker, is_first_scan=context.clock.is_first_scan
-            ):
-                context.trackers.remove(tracker)
-                self._new_files.track(tracker.path, tracker.id, tracker.key, None)
-                changed.add(tracker.key)
+        changed |= self._restart_rewritten(touched, listings)
         changed |= self._keys_with_history(new, listings)
-        # Handle app.log before old/app.log, because the files in old/ may turn out to be rotated files of app.log.
-        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))
-        doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
-        listings = self._listings() if doubtful else listings
-        for key in doubtful:
-            self._search(key, listings, retry=key in retries, is_final=True)
-        if context.clock.is_first_scan:
-            untracked = [path for path in new if matched[path].id not in tracked]
-            claim_copies(self._new_files.search_context, untracked, matched)
-        # Follow each log before its rotated files, so that copies of it can be recognized.
-        for path in sorted(new, key=lambda path: original_path(path) != path):
-            self._new_files.follow(path)
-        if context.clock.is_first_scan:
-            self._new_files.note_copied_files()
+        listings = self._search_changed(changed, retries, listings)
+        self._follow_new(new)
         for key in sorted(self._orphans.take_keys(listings) - changed) if changes is None else ():
             self._search(key, listings, retry=False, is_final=True)
         for file_id, path in places.items():
@@ -108,6 +90,47 @@ class FileScanner:
         if changes is None:
             self._new_files.forget_copies_except(places)
             self._forget_gone(listings)
+
+    def _restart_rewritten(self, touched: list[TrackedFile], listings: DirectoryListings) -> set[str]:
+        """Track anew each file that was copied and then rewritten, and return the keys of those files."""
+        context = self._context
+        keys = set()
+        for tracker in touched:
+            if was_copied_and_rewritten(
+                self._new_files.search_context, listings, tracker, is_first_scan=context.clock.is_first_scan
+            ):
+                context.trackers.remove(tracker)
+                self._new_files.track(tracker.path, tracker.id, tracker.key, None)
+                keys.add(tracker.key)
+        return keys
+
+    def _search_changed(self, changed: set[str], retries: set[str], listings: DirectoryListings) -> DirectoryListings:
+        """Search for the rotations of changed logs, and return the listings that were used last.
+
+        A doubtful search is repeated once with fresh listings.
+        """
+        matched = self._finder.matched
+        # Handle app.log before old/app.log, because the files in old/ may turn out to be rotated files of app.log.
+        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))
+        doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
+        listings = self._listings() if doubtful else listings
+        for key in doubtful:
+            self._search(key, listings, retry=key in retries, is_final=True)
+        return listings
+
+    def _follow_new(self, new: list[str]) -> None:
+        """Start to follow the files at the paths `new`. On the first scan, also find the copies among them."""
+        context = self._context
+        matched = self._finder.matched
+        tracked = context.trackers.by_id
+        if context.clock.is_first_scan:
+            untracked = [path for path in new if matched[path].id not in tracked]
+            claim_copies(self._new_files.search_context, untracked, matched)
+        # Follow each log before its rotated files, so that copies of it can be recognized.
+        for path in sorted(new, key=lambda path: original_path(path) != path):
+            self._new_files.follow(path)
+        if context.clock.is_first_scan:
+            self._new_files.note_copied_files()
 
     def close_if_deleted(self, tracker: TrackedFile) -> None:
         """Mark a file as finished if it is deleted and fully read, so that no loss of lines is reported."""

@@ -134,22 +134,7 @@ class SourceTask:
         """Run the source. Return True when it ends or is stopped, and False when `longest_s` has passed."""
         source = self._config.make_source()
         self._task.equip(source)
-        if self._settings.node is not None:
-            source.node = self._settings.node
-        # Set these three attributes only when needed, because a user's source may use the same names for something
-        # else.
-        if self._task.share:
-            source.share = self._task.share
-        if self._task.resource is not None:
-            source.resource = self._task.resource
-        if type(source).converters is None and source.converters is None:
-            source.converters = self._conversion.direct_converters
-        source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
-        source.later_removed = self._conversion.chain.removed_by_name
-        if isinstance(getattr(source, "destinations", None), Destinations):
-            vars(source)["destinations"] = self._destinations
-        if self._batch_bytes is not None:
-            source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
+        self._configure(source)
         if source.split_topic is not None and self._settings.tolerance == "none":
             self._splits_grown_records = bool(self._settings.transforms)
         self._task.connector = source
@@ -184,6 +169,25 @@ class SourceTask:
             if self._cuts is not None:
                 self._cuts.close()
             source.stop()
+
+    def _configure(self, source: SourceConnector) -> None:
+        """Set the attributes through which a new source learns about its task, converters and limits."""
+        if self._settings.node is not None:
+            source.node = self._settings.node
+        # Set these three attributes only when needed, because a user's source may use the same names for something
+        # else.
+        if self._task.share:
+            source.share = self._task.share
+        if self._task.resource is not None:
+            source.resource = self._task.resource
+        if type(source).converters is None and source.converters is None:
+            source.converters = self._conversion.direct_converters
+        source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
+        source.later_removed = self._conversion.chain.removed_by_name
+        if isinstance(getattr(source, "destinations", None), Destinations):
+            vars(source)["destinations"] = self._destinations
+        if self._batch_bytes is not None:
+            source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
 
     def _check_denied_topics(self, source: SourceConnector) -> None:
         """Raise KafkaException with advice while the source may not write a topic that has rejected its records.

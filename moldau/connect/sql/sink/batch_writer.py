@@ -341,13 +341,6 @@ class BatchWriter:
         events = self._followed(name, events)
         by_key = self._options.pk_mode == "record_key"
         pending: list[SinkRecord] = []
-
-        def write_pending() -> None:
-            for is_keyless, run in groupby(pending, lambda record: by_key and record.key is None):
-                write = self.rows.write_keyless if is_keyless else partial(self.rows.write, captured=True)
-                write(name, list(run))
-            pending.clear()
-
         paired = self._complete_key_changes(events)
         for record, kind in events:
             if kind is EventKind.METADATA:
@@ -355,43 +348,86 @@ class BatchWriter:
                 continue
             operation = "d" if kind is None else record.value["op"]
             if operation == "t":
-                if self._is_enabled(self._options.truncates, "truncate"):
-                    write_pending()
-                    self.rows.truncate(name, record.origin.topic)
+                self._truncate(name, record, pending)
                 continue
             if by_key and record.key is None:
-                # In a run of records without a key, check only the first record. The check may need a catalog query.
-                if kind is not None and (not pending or pending[-1].key is not None):
-                    self._require_keyless(name, record)
-                pending += self._keyless_rows(record, operation) if kind is not None else ()
+                self._queue_keyless(name, record, kind, pending)
                 continue
             lsn = _key_change_lsn(record, operation) if kind is not None and record.headers else None
-            is_moved = lsn is not None and lsn not in paired and self._options.deletes
+            # The LSN of a key change whose other event is not among these events.
+            unpaired_lsn = None if lsn is None or lsn in paired else lsn
             if operation == "d":
-                is_repeated = kind is None and pending and pending[-1].value is None and pending[-1].key == record.key
-                if is_repeated or not self._is_enabled(self._options.deletes, "delete"):
-                    continue
-                flat = structs.replace(record, value=None, value_schema=row_schema(record))
-                if is_moved:
-                    write_pending()
-                    self._key_changes.save(name, lsn, flat)
-            else:
-                row = record.value.get("after")
-                if not isinstance(row, dict):
-                    raise ValueError(f"the event's operation is {operation}, but it has no row in `after`")
-                if record.key is None and operation == "u" and self._options.pk_mode == "none":
-                    self._note_keyless_update(name)
-                unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
-                flat = structs.replace(record, value=_without(row, unchanged), value_schema=row_schema(record))
-                if lsn is not None and lsn not in paired:
-                    write_pending()
-                    carried = self._key_changes.take(name, lsn, flat, unchanged)
-                    if missing := len(unchanged) - len(carried):
-                        self.rows.wrong.add(name, "unavailable_values", record, missing)
-                    flat = structs.replace(flat, value=flat.value | carried)
+                self._queue_delete(name, record, kind, unpaired_lsn, pending)
+                continue
+            row = record.value.get("after")
+            if not isinstance(row, dict):
+                raise ValueError(f"the event's operation is {operation}, but it has no row in `after`")
+            if record.key is None and operation == "u" and self._options.pk_mode == "none":
+                self._note_keyless_update(name)
+            unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
+            flat = structs.replace(record, value=_without(row, unchanged), value_schema=row_schema(record))
+            if unpaired_lsn is not None:
+                self._write_pending(name, pending)
+                flat = self._with_carried_values(name, record, flat, unpaired_lsn, unchanged)
             pending.append(flat)
             self._last_event = (record, flat)
-        write_pending()
+        self._write_pending(name, pending)
+
+    def _write_pending(self, name: TableName, pending: list[SinkRecord]) -> None:
+        """Write the rows that change events have queued in `pending`, and empty the list."""
+        by_key = self._options.pk_mode == "record_key"
+        for is_keyless, run in groupby(pending, lambda record: by_key and record.key is None):
+            write = self.rows.write_keyless if is_keyless else partial(self.rows.write, captured=True)
+            write(name, list(run))
+        pending.clear()
+
+    def _truncate(self, name: TableName, event: SinkRecord, pending: list[SinkRecord]) -> None:
+        """Apply a truncate event after the pending rows, if truncates are enabled."""
+        if self._is_enabled(self._options.truncates, "truncate"):
+            self._write_pending(name, pending)
+            self.rows.truncate(name, event.origin.topic)
+
+    def _queue_keyless(
+        self, name: TableName, event: SinkRecord, kind: EventKind | None, pending: list[SinkRecord]
+    ) -> None:
+        """Add the rows of an event without a key to `pending`. A tombstone, whose `kind` is None, has no rows."""
+        if kind is None:
+            return
+        # In a run of records without a key, check only the first record. The check may need a catalog query.
+        if not pending or pending[-1].key is not None:
+            self._require_keyless(name, event)
+        pending.extend(self._keyless_rows(event, event.value["op"]))
+
+    def _queue_delete(
+        self,
+        name: TableName,
+        event: SinkRecord,
+        kind: EventKind | None,
+        unpaired_lsn: object,
+        pending: list[SinkRecord],
+    ) -> None:
+        """Add a delete event or a tombstone to `pending`. Skip a tombstone that repeats the delete before it.
+
+        If the delete begins a key change whose create event comes later, save the row's values for that event.
+        """
+        is_repeated = kind is None and pending and pending[-1].value is None and pending[-1].key == event.key
+        if is_repeated or not self._is_enabled(self._options.deletes, "delete"):
+            return
+        flat = structs.replace(event, value=None, value_schema=row_schema(event))
+        if unpaired_lsn is not None:
+            self._write_pending(name, pending)
+            self._key_changes.save(name, unpaired_lsn, flat)
+        pending.append(flat)
+        self._last_event = (event, flat)
+
+    def _with_carried_values(
+        self, name: TableName, event: SinkRecord, flat: SinkRecord, lsn: object, unchanged: Sequence[str]
+    ) -> SinkRecord:
+        """Return the new row of a key change with the `unchanged` values of the old row. Count the missing values."""
+        carried = self._key_changes.take(name, lsn, flat, unchanged)
+        if missing := len(unchanged) - len(carried):
+            self.rows.wrong.add(name, "unavailable_values", event, missing)
+        return structs.replace(flat, value=flat.value | carried)
 
     def _require_keyless(self, name: TableName, event: SinkRecord) -> None:
         """Raise ValueError if the table is written by key. An event without a key cannot be applied to such a table."""

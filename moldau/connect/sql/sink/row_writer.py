@@ -14,7 +14,7 @@ from datetime import UTC
 from functools import cache, partial
 from itertools import chain, compress, groupby
 from operator import attrgetter, is_, itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 from msgspec import structs
@@ -70,10 +70,23 @@ OLD_ROW = ("moldau.old.row", b"")  # the header that tells `write_keyless` to de
 
 _Rows = Sequence[tuple[Any, ...]]
 _Values = Callable[[str], Sequence[Any]]  # returns the values of a field
+_SchemaId = tuple[int, int]  # the identities of a record's value schema and key schema
 # Rows are sent in chunks of this size, so that the database stores one chunk while the sink checks the next.
 _CHUNK_ROWS = 500
 # These sources send no events for rows that a cascade changes. None stands for an unknown source.
 _WITHOUT_CASCADES = (None, "mysql", "mariadb")
+
+
+class _Batch(NamedTuple):
+    """Describes records for one table whose changes have the same key fields."""
+
+    records: Sequence[SinkRecord]
+    keys: tuple[str, ...]  # the names of the key fields
+    captured: bool  # whether the records come from change events
+    schema_ids: list[_SchemaId]  # one for each record
+    schemas: dict[_SchemaId, dict[str, Schema]]  # the schemas of the fields, by field name
+    written: list[Mapping[str, Any]]  # the fields of each change, or the key of a delete
+    fields: dict[str, None]  # an ordered set of all field names
 
 
 class RowWriter:
@@ -518,23 +531,64 @@ class RowWriter:
         schemas = {form: field_schemas(options, record, changes[0].key) for form, record in samples.items()}
         known = list(schemas.values())
         self.errors.schemas = known[-1]
+
         unfit = self.logs.unfit
         left_out = dict[int, dict[str, Any]]()
         if unfit.packed:
             changes = [unfit.with_packed(name, *pair) for pair in zip(changes, records, strict=True)]
         written, fields = _written(changes)
-
-        def values_of(field: str) -> list[Any]:
-            return [row.get(field) for row in written]
-
-        if not captured and self.logs.needs_adapting(name, fields, values_of, records):
+        if not captured and self.logs.needs_adapting(name, fields, partial(_values_or_nulls, written), records):
             changes, left_out = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
-        fill = partial(self._fill, known, records[0].origin.topic) if captured else None
+        batch = _Batch(
+            records=records,
+            keys=keys,
+            captured=captured,
+            schema_ids=ids,
+            schemas=schemas,
+            written=written,
+            fields=fields,
+        )
+
         view = options.view_of(records[0])
         declared = declared_types(options, view, records[0].topic)
-        types_of = partial(self._with_declared, name, declared, partial(self._types, known, written, captured))
-        required = fields if captured else self.logs.required(name, fields, keys, written, records, types_of)
+        table = self._table_for(name, batch, view, declared)
+        if self._extends_view_key(table, view, keys):
+            by_lookup = True
+        elif (
+            view.has_plain_key and keys == tuple(view.key) and options.pk_mode == "record_key" and not options.pk_fields
+        ):
+            self._require_key(table, keys)
+        if self._replica.is_captured:  # Avoid a second warning about the new table.
+            self._tables.new_tables.discard(name)
+
+        changes = self._with_column_forms(table, batch, changes, view, declared)
+        has_captured_rows = self._replica.is_captured or self._is_flattened
+        self.has_met_captured_rows |= has_captured_rows
+        if has_captured_rows and _have_header(records, TEXTS_HEADER):
+            changes, exact_schemas = self._with_exact_values(table, records, changes)
+            known.append(exact_schemas)
+        if self._replica.is_captured:
+            table, changes = self._fit_to_captured(table, batch, changes, known)
+        else:
+            changes = self._with_logical_values(table, batch, changes)
+            if left_out or unfit.is_needed(table, fields):
+                table, changes = unfit.fitted(table, changes, records, left_out)
+        self._store(table, batch, changes, by_lookup=by_lookup)
+
+    def _table_for(self, name: TableName, batch: _Batch, view: SinkView, declared: Mapping[str, str]) -> SqlTable:
+        """Return the table for a batch, after creating it or adding the columns that the batch needs."""
+        options = self._options
+        records = batch.records
+        known = list(batch.schemas.values())
+        infer = partial(self._types, known, batch.written, batch.captured)
+        types_of = partial(self._with_declared, name, declared, infer)
+        fill = None
+        required: Collection[str] = batch.fields
+        if batch.captured:
+            fill = partial(self._fill, known, records[0].origin.topic)
+        else:
+            required = self.logs.required(name, batch.fields, batch.keys, batch.written, records, types_of)
         is_absent = self._replica.is_captured and options.creates and self._tables.get(name) is None
         if is_absent and records[0].offset > 0 and not any(map(_is_counted, records)):
             logger.warning(
@@ -544,65 +598,76 @@ class RowWriter:
                 records[0].origin.topic,
                 READ_AGAIN,
             )
-        primary_key = options.pk_fields if matched_key_fields(options, view) else keys
-        table = self._tables.fitted(name, required, primary_key, types_of, fill)
-        if self._extends_view_key(table, view, keys):
-            by_lookup = True
-        elif (
-            view.has_plain_key and keys == tuple(view.key) and options.pk_mode == "record_key" and not options.pk_fields
-        ):
-            self._require_key(table, keys)
-        if self._replica.is_captured:  # Avoid a second warning about the new table.
-            self._tables.new_tables.discard(name)
-        if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
-            changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
-        has_json = not captured and (view.json_depths or _have_header(records, JSON_STRINGS_HEADER))
-        if has_json and options.reads_json_strings_header:
-            changes = [with_json_texts(options, self._db, table, *pair) for pair in zip(records, changes, strict=True)]
+        primary_key = options.pk_fields if matched_key_fields(options, view) else batch.keys
+        return self._tables.fitted(name, required, primary_key, types_of, fill)
+
+    def _with_column_forms(
+        self, table: SqlTable, batch: _Batch, changes: Sequence[RowChange], view: SinkView, declared: dict[str, str]
+    ) -> Sequence[RowChange]:
+        """Return the changes with their log times, JSON texts and view booleans in the form that the columns need."""
+        options = self._options
+        records = batch.records
+        if not batch.captured:
+            if times := self.logs.zoneless_times(table, batch.fields, partial(_values_or_nulls, batch.written)):
+                changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
+            has_json = view.json_depths or _have_header(records, JSON_STRINGS_HEADER)
+            if has_json and options.reads_json_strings_header:
+                pairs = zip(records, changes, strict=True)
+                changes = [with_json_texts(options, self._db, table, *pair) for pair in pairs]
         if of_view := view_readers(table, declared):
             changes = [_read_change(of_view, change) for change in changes]
-        has_captured_rows = self._replica.is_captured or self._is_flattened
-        self.has_met_captured_rows |= has_captured_rows
-        if has_captured_rows and _have_header(records, TEXTS_HEADER):
-            changes, exact_schemas = self._with_exact_values(table, records, changes)
-            known = [*known, exact_schemas]
-        if self._replica.is_captured:
-            rows = {form: record for form, record in zip(ids, records, strict=True) if record.value is not None}
-            self._defaults.check(table, list(rows.values()))
-            table = self._widening.relaxed(table, fields, records, keys)
-        while True:
-            readers = {form: self._readers(table, fields, by_field, captured) for form, by_field in schemas.items()}
-            read = changes
-            if any(readers.values()):
-                read = [_read_change(readers[form], change) for form, change in zip(ids, changes, strict=True)]
-            if not self._replica.is_captured:
-                break
+        return changes
+
+    def _with_logical_values(self, table: SqlTable, batch: _Batch, changes: Sequence[RowChange]) -> Sequence[RowChange]:
+        """Return the changes with the values of logical types, such as Debezium's times, converted for the table."""
+        readers = {
+            form: self._readers(table, batch.fields, by_field, batch.captured)
+            for form, by_field in batch.schemas.items()
+        }
+        if not any(readers.values()):
+            return changes
+        return [_read_change(readers[form], change) for form, change in zip(batch.schema_ids, changes, strict=True)]
+
+    def _fit_to_captured(
+        self, table: SqlTable, batch: _Batch, changes: Sequence[RowChange], known: Sequence[Mapping[str, Schema]]
+    ) -> tuple[SqlTable, Sequence[RowChange]]:
+        """Alter the table until it can store the captured rows. Return the table and the changes converted for it."""
+        pairs = zip(batch.schema_ids, batch.records, strict=True)
+        rows = {form: record for form, record in pairs if record.value is not None}
+        self._defaults.check(table, list(rows.values()))
+        table = self._widening.relaxed(table, batch.fields, batch.records, batch.keys)
+        while True:  # A wider column may need another conversion, so convert again after each change of the table.
+            read = self._with_logical_values(table, batch, changes)
             read_values = partial(_values, [key if row is None else row for row, key in read])
-            wider = self._widening.widened(table, fields, read_values, known, is_from_mysql=self._is_from_mysql)
+            wider = self._widening.widened(table, batch.fields, read_values, known, is_from_mysql=self._is_from_mysql)
             if wider is None:
                 break
             table = wider
-        if self._replica.is_captured:
-            for of_record in schemas.values():
-                self._meanings.check(table, of_record, keys, self._binary_mode)
-        elif left_out or unfit.is_needed(table, fields):
-            table, read = unfit.fitted(table, read, records, left_out)
-        with_generated = read if self._replica.is_captured and table.generated else None
+        for of_record in batch.schemas.values():
+            self._meanings.check(table, of_record, batch.keys, self._binary_mode)
+        return table, read
+
+    def _store(self, table: SqlTable, batch: _Batch, changes: Sequence[RowChange], *, by_lookup: bool) -> None:
+        """Run the statements for converted changes, and report the written keys to `on_written`."""
+        options = self._options
+        keys = batch.keys
+        with_generated = changes if self._replica.is_captured and table.generated else None
         if with_generated:
-            read = without_generated(table, fields, read)
+            changes = without_generated(table, batch.fields, changes)
             by_lookup = by_lookup or not table.generated.isdisjoint(map(table.column, keys))
-        for part in self._replica.runs(table, records):
-            if captured and not keys and options.pk_mode == "record_key":
-                self._apply_keyless(table, records[part], read[part])
+        for part in self._replica.runs(table, batch.records):
+            run = changes[part]
+            if batch.captured and not keys and options.pk_mode == "record_key":
+                self._apply_keyless(table, batch.records[part], run)
             elif by_lookup:
-                self._apply_by_lookup(table, keys, read[part])
+                self._apply_by_lookup(table, keys, run)
             else:
-                forms = [None if row is None else tuple(row) for row, _ in read[part]]
-                tuples = [() if row is None else tuple(row.values()) for row, _ in read[part]]
-                self._apply(table, forms, tuples, keys, partial(_values, [key for _, key in read[part]]))
+                forms = [None if row is None else tuple(row) for row, _ in run]
+                tuples = [() if row is None else tuple(row.values()) for row, _ in run]
+                self._apply(table, forms, tuples, keys, partial(_values, [key for _, key in run]))
         if with_generated and keys and options.insert_mode == "upsert":
             self._generated.compare(table, with_generated, *self._keys(table, keys, with_generated))
-        if self.on_written is not None and (stored := [change for change in read if change.fields is not None]):
+        if self.on_written is not None and (stored := [change for change in changes if change.fields is not None]):
             self.on_written(table, *self._keys(table, keys, stored))
 
     def _extends_view_key(self, table: SqlTable, view: SinkView, keys: Sequence[str]) -> bool:
@@ -916,6 +981,11 @@ def _written(changes: Sequence[RowChange]) -> tuple[list[Mapping[str, Any]], dic
 def _values(rows: Sequence[Mapping[str, Any]], field: str) -> list[Any]:
     """Return a field's values from the rows that have the field."""
     return [row[field] for row in rows if field in row]
+
+
+def _values_or_nulls(rows: Sequence[Mapping[str, Any]], field: str) -> list[Any]:
+    """Return a field's value from each row, with None for a row that lacks the field."""
+    return [row.get(field) for row in rows]
 
 
 def _connector(record: SinkRecord) -> str | None:

@@ -205,10 +205,9 @@ class FieldRemoval:
         names = _names_in_line(self._with_former(name for name, _ in removed), after)
         if self._is_masking:
             mask_origin_key(self._transform, record, before, after)
-        if record.key is not None and texts and "the key" not in self._warnings.logged:
-            key_texts = set(map(scalar_text, scalars(record.key)))
-            if not key_texts.isdisjoint(texts):
-                self._warn("the key", _IS_EQUAL, "MaskField$Value masks the key of a log source along with its field")
+        checks_key = record.key is not None and texts and "the key" not in self._warnings.logged
+        if checks_key and not set(map(scalar_text, scalars(record.key))).isdisjoint(texts):
+            self._warn("the key", _IS_EQUAL, "MaskField$Value masks the key of a log source along with its field")
         if not record.headers and not may_contain(after, texts, self.pair_names(names)):
             return after
         neighbours = neighbours_of(before)
@@ -240,19 +239,28 @@ class FieldRemoval:
             if (clean := others.in_value(name, kept[name])) is not kept[name]:
                 after = after | {name: clean}
                 copies.masked += others.masked
-        if (masked_messages := self._transform.masked_messages) is not None:
-            line_field = self._transform.line_field(kept)
-            if type(message := kept.get(line_field)) is str and after.get(line_field) not in (None, self._replacement):
-                masked_messages[message] = after[line_field]
+        self._remember_masked_message(kept, after)
         if copies.masked and self._warns_of_copies:
             self._warn_of_changed_fields(kept, after)
         if record.headers:
             record.headers = [(name, copies.in_value(name, value)) for name, value in record.headers]
+        self._report(copies)
+        return after
+
+    def _remember_masked_message(self, before: dict[str, Any], after: dict[str, Any]) -> None:
+        """Store the masked form of the record's line in `masked_messages`, if the transform collects them."""
+        if (masked_messages := self._transform.masked_messages) is None:
+            return
+        line_field = self._transform.line_field(before)
+        if type(message := before.get(line_field)) is str and after.get(line_field) not in (None, self._replacement):
+            masked_messages[message] = after[line_field]
+
+    def _report(self, copies: Copies) -> None:
+        """Count the masked copies, and warn of each field that still equals a removed value."""
         if copies.masked:
             self._counts["copies_masked"] += copies.masked
         for name in copies.equal_fields:
             self._warn(name, _IS_EQUAL, "remove that too, unless it is meant to stay")
-        return after
 
     def apply_to_each(self, records: SameKeyRecords) -> SameKeyRecords:
         """Transform each record of a batch separately.

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from operator import is_
 from typing import NamedTuple
@@ -52,6 +53,16 @@ class _Batch(NamedTuple):
     is_read_again: bool  # whether a snapshot will send all rows of the source table again
 
 
+@dataclass
+class _Draft:
+    """A plan while it is being built, step by step."""
+
+    columns: list[str]  # the table's columns after the renames
+    stale: dict[str, None]  # an ordered set of the fields that the source has dropped
+    renames: list[tuple[str, str | None]]  # the old and new name of each column; None drops the column
+    done: list[Step]
+
+
 class RenamedColumns:
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, stored: MigrationsTable) -> None:
         self._db = database
@@ -85,17 +96,7 @@ class RenamedColumns:
         if is_plain and not migrations.steps and not migrations.planned:
             return records
         headers = [dict(record.headers).get(RENAMES) for record in records]
-        versions: dict[tuple[str, bytes], SinkRecord] = {}
-        for record, header in zip(records, headers, strict=True):
-            version = record.original_topic or record.topic, header or b""
-            if header is not None and (version not in versions or versions[version].value is None):
-                versions[version] = record
-        known = set(map(identity, migrations.steps))
-        pending = []
-        for (_, header), record in versions.items():
-            shown = shown_steps(record, steps_in(record, header), is_envelope=are_envelopes)
-            pending += [step for step in shown if identity(step) not in known]
-            known.update(map(identity, pending))
+        pending = _unknown_steps(records, headers, migrations.steps, are_envelopes=are_envelopes)
         steps = [*migrations.steps, *pending]
         renamer = Renamer(steps, are_envelopes=are_envelopes)
         renamed = list(map(renamer.renamed, records, headers))
@@ -107,10 +108,7 @@ class RenamedColumns:
         # therefore needs no extra privileges.
         dropped = {*migrations.dropped, *(step.old for step in pending)}
         if migrations.planned or any(step.new for step in pending) or not dropped.isdisjoint(fields):
-            names = set(_fields(records, are_envelopes))
-            for step in steps:
-                if step.new is not None and step.old in names:
-                    names.add(step.new)
+            names = _former_names(records, steps, are_envelopes=are_envelopes)
             batch = _Batch(fields, names, records[-1].origin.topic, any(map(_awaits_rows, records)))
             raise NeedsMigration(partial(self._migrate, name, pending, batch, len(migrations.steps)))
         self._require_current_settings(name, records[0].topic, migrations.steps, fields)
@@ -127,6 +125,19 @@ class RenamedColumns:
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
+        return self._renamed_after_retype(name, records, headers, steps, are_envelopes=are_envelopes)
+
+    def _renamed_after_retype(
+        self,
+        name: TableName,
+        records: Sequence[SinkRecord],
+        headers: Sequence[bytes | None],
+        steps: Sequence[Step],
+        *,
+        are_envelopes: bool,
+    ) -> list[SinkRecord]:
+        """Rename the records' fields after a column's type has changed. Leave out records with an old key type."""
+        reused = self._reused.get(name, ())
         # After a field has changed its type, keep its older values if the column can still store them. A table that
         # logs all changes would otherwise lose them, because a snapshot sends only current values.
         takes = partial(self._retyped.takes, self._tables.get(name))
@@ -269,50 +280,62 @@ class RenamedColumns:
         assumed to have applied the step by hand. If the table has both the old and the new column, this method merges
         their values at once.
         """
-        columns = list(table.columns)
-        stale = dict.fromkeys(dropped)
-        renames: list[tuple[str, str | None]] = []
-        done: list[Step] = []
+        draft = _Draft(columns=list(table.columns), stale=dict.fromkeys(dropped), renames=[], done=[])
         for step in steps:
-            names = SqlTable(table.name, dict.fromkeys(columns, sa.Text()))
+            names = SqlTable(table.name, dict.fromkeys(draft.columns, sa.Text()))
             old = names.column(step.old)
+            new = None if step.new is None else names.column(step.new)
             if step.new is None:
-                stale[step.old] = None
+                draft.stale[step.old] = None
             elif old is None:
-                if step.new in stale and self._options.evolves and (new := names.column(step.new)) is not None:
-                    # The sink creates a column for each field. So if the batch has the old field and its column is
-                    # missing, the user must have renamed the column, and no check is needed.
-                    if step.old not in batch.former_names:
-                        if renames:  # apply the earlier renames before examining the rows
-                            break
-                        self._require_empty(table, new, step)
-                else:
-                    stale.pop(step.new, None)
-            # The two names differ only in letter case, which the sink ignores when it looks up columns.
-            elif (new := names.column(step.new)) == old:
-                # Rename it in PostgreSQL anyway, because the case matters for the user's queries.
-                is_visible = self._db.family == "postgresql" and self._options.evolves
-                if is_visible and old == step.old != (spelled := self._tables.identifier(step.new)):
-                    columns[columns.index(old)] = spelled
-                    renames.append((old, spelled))
-            elif new is not None and step.new not in stale:
-                if not renames:  # A merge needs its own transaction, so it waits until the earlier renames are applied.
-                    if self._merge(table, old, new, step, batch.fields):
-                        stale[step.old] = None
-                    done.append(step)
+                if new is None or step.new not in draft.stale or not self._options.evolves:
+                    draft.stale.pop(step.new, None)
+                # The sink creates a column for each field. So if the batch has the old field and its column is
+                # missing, the user must have renamed the column, and no check is needed.
+                elif step.old not in batch.former_names:
+                    if draft.renames:  # apply the earlier renames before examining the rows
+                        break
+                    self._require_empty(table, new, step)
+            elif new == old:
+                self._plan_case_change(draft, old, step.old, step.new)
+            elif new is not None and step.new not in draft.stale:
+                self._merge_if_first(table, draft, old, new, step, batch.fields)
                 break
             else:
-                if problem := self._tables.column_name_problem(step.new):
-                    raise UnusableTable(f"the table {table.name} cannot follow its source: {problem}")
-                if new is not None:
-                    renames.append((new, None))
-                    columns.remove(new)
-                stale.pop(step.new, None)
-                columns[columns.index(old)] = self._tables.identifier(step.new)
-                renames.append((old, self._tables.identifier(step.new)))
-                stale = {step.new if field == step.old else field: None for field in stale}
-            done.append(step)
-        return Plan(done, columns, list(stale)), renames
+                self._plan_rename(table, draft, old, new, old_field=step.old, new_field=step.new)
+            draft.done.append(step)
+        return Plan(draft.done, draft.columns, list(draft.stale)), draft.renames
+
+    def _plan_case_change(self, draft: _Draft, column: str, old_field: str, new_field: str) -> None:
+        """Plan a rename that changes only the letter case, which the sink ignores when it looks up columns."""
+        # Rename the column in PostgreSQL anyway, because the case matters for the user's queries.
+        is_visible = self._db.family == "postgresql" and self._options.evolves
+        if is_visible and column == old_field != (spelled := self._tables.identifier(new_field)):
+            draft.columns[draft.columns.index(column)] = spelled
+            draft.renames.append((column, spelled))
+
+    def _merge_if_first(self, table: SqlTable, draft: _Draft, old: str, new: str, step: Step, fields: Fields) -> None:
+        """Merge the column `old` into the column `new` at once, if the draft has no renames yet."""
+        if draft.renames:  # A merge needs its own transaction, so it waits until the earlier renames are applied.
+            return
+        if self._merge(table, old, new, step, fields):
+            draft.stale[step.old] = None
+        draft.done.append(step)
+
+    def _plan_rename(
+        self, table: SqlTable, draft: _Draft, old: str, replaced: str | None, *, old_field: str, new_field: str
+    ) -> None:
+        """Plan to rename the column `old`. `replaced` is a stale column that has the new name, and is dropped first."""
+        if problem := self._tables.column_name_problem(new_field):
+            raise UnusableTable(f"the table {table.name} cannot follow its source: {problem}")
+        if replaced is not None:
+            draft.renames.append((replaced, None))
+            draft.columns.remove(replaced)
+        draft.stale.pop(new_field, None)
+        new = self._tables.identifier(new_field)
+        draft.columns[draft.columns.index(old)] = new
+        draft.renames.append((old, new))
+        draft.stale = {new_field if field == old_field else field: None for field in draft.stale}
 
     def _doubt(
         self, table: SqlTable, plan: Plan, renames: Renames, migrations: Migrations, fields: Fields
@@ -491,6 +514,33 @@ class RenamedColumns:
                 logger.warning("%s", error)
         if is_garbled:
             raise UnusableTable(f"{cause}, and sends its rows again: {retyped.replacement(table, column, schema)}")
+
+
+def _unknown_steps(
+    records: Sequence[SinkRecord], headers: Sequence[bytes | None], applied: Sequence[Step], *, are_envelopes: bool
+) -> list[Step]:
+    """Return the steps in the records' rename headers that are not among the `applied` steps."""
+    versions: dict[tuple[str, bytes], SinkRecord] = {}
+    for record, header in zip(records, headers, strict=True):
+        version = record.original_topic or record.topic, header or b""
+        if header is not None and (version not in versions or versions[version].value is None):
+            versions[version] = record
+    known = set(map(identity, applied))
+    pending = []
+    for (_, header), record in versions.items():
+        shown = shown_steps(record, steps_in(record, header), is_envelope=are_envelopes)
+        pending += [step for step in shown if identity(step) not in known]
+        known.update(map(identity, pending))
+    return pending
+
+
+def _former_names(records: Sequence[SinkRecord], steps: Sequence[Step], *, are_envelopes: bool) -> set[str]:
+    """Return the names of the records' fields, and every name that the steps give to those fields."""
+    names = set(_fields(records, are_envelopes))
+    for step in steps:
+        if step.new is not None and step.old in names:
+            names.add(step.new)
+    return names
 
 
 def _escapes_list(is_written: Callable[[str], bool], old: str, new: str) -> bool:

@@ -57,6 +57,7 @@ logger = logging.getLogger("moldau.connect")
 
 _READ_AGAIN = "send the source a snapshot signal for the table"
 _TOPICS = attrgetter("topic", "original_topic")
+_UNUSABLE_STATES = (SnapshotState.KEPT, SnapshotState.STOPPED)  # a snapshot in these states deletes no rows
 _RUN = attrgetter("partition", "headers")
 _PARTITION = attrgetter("partition")
 _HEADERS = attrgetter("headers")
@@ -380,16 +381,8 @@ class GoneRows:
         is_own = mark is not None and mark.id == progress.id
         is_late = progress.precedes(record, mark)
         if mark is not None and is_own:
-            if mark.state is SnapshotState.KEPT and followed.noting:
-                progress.phase = Phase.KEPT
-            elif followed.noting and _is_overtaken(progress, record, mark):
-                # Writing the pending records can change the progress, so check again afterwards.
-                self._flush(followed, write)
-                if followed.noting and _is_overtaken(progress, record, mark):
-                    progress.phase = Phase.KEPT
-                    progress.is_overtaken = True
-            elif mark.state is SnapshotState.STOPPED and followed.noting:
-                self._keep(followed, f"the source did not finish its snapshot; {_READ_AGAIN}")
+            if followed.noting and (mark.state in _UNUSABLE_STATES or _is_overtaken(progress, record, mark)):
+                self._keep_if_unusable(followed, progress, record, mark, write)
             progress.advance(record, mark, is_truncate=is_truncate)
         is_skipped = mark is not None and mark.carrier
         if is_late and progress.supersedes(record):
@@ -402,13 +395,32 @@ class GoneRows:
             self._add(followed, [record], write, notes=progress.phase is Phase.NOTING and not is_late)
         if progress.phase is Phase.NOTING and progress.is_complete:
             self._flush(followed, write)
-            if self._rows.primary_keys.is_replaced(followed.copy.table, progress.id):
-                progress.phase = Phase.KEPT  # Delete nothing now. A later snapshot deletes the stale rows.
-            elif mark is not None and mark.is_counted and followed.noting and not progress.keys:
-                self._keep(followed, "its records were written without keys")
-            self._remove(followed)
+            self._complete(followed, progress, mark)
             if is_truncate and followed.progress is not None and followed.progress.phase is Phase.KEPT:
                 self._add(followed, [] if mark is None or mark.carrier else [record], write, notes=False)
+
+    def _keep_if_unusable(
+        self, followed: _Followed, progress: SnapshotProgress, record: SinkRecord, mark: SnapshotMark, write: Write
+    ) -> None:
+        """Keep the table's rows if a record of the snapshot shows that the snapshot may not delete any."""
+        if mark.state is SnapshotState.KEPT:
+            progress.phase = Phase.KEPT
+        elif _is_overtaken(progress, record, mark):
+            # Writing the pending records can change the progress, so check again afterwards.
+            self._flush(followed, write)
+            if followed.noting and _is_overtaken(progress, record, mark):
+                progress.phase = Phase.KEPT
+                progress.is_overtaken = True
+        elif mark.state is SnapshotState.STOPPED:
+            self._keep(followed, f"the source did not finish its snapshot; {_READ_AGAIN}")
+
+    def _complete(self, followed: _Followed, progress: SnapshotProgress, mark: SnapshotMark | None) -> None:
+        """Delete the rows that a complete snapshot lacks, unless the snapshot's keys cannot identify them."""
+        if self._rows.primary_keys.is_replaced(followed.copy.table, progress.id):
+            progress.phase = Phase.KEPT  # Delete nothing now. A later snapshot deletes the stale rows.
+        elif mark is not None and mark.is_counted and followed.noting and not progress.keys:
+            self._keep(followed, "its records were written without keys")
+        self._remove(followed)
 
     def _begin(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark, *, is_proof: bool) -> None:
         """Start tracking a new snapshot or truncate, and decide whether it may delete rows.
