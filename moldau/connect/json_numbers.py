@@ -75,4 +75,6 @@ def with_non_finite_as_text(value: Any) -> Any:
 
 def non_finite_text(value: float) -> str:
     """Return "NaN", "Infinity" or "-Infinity" for a float that is not finite."""
-    return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    if math.isnan(value):
+        return "NaN"
+    return "Infinity" if value > 0 else "-Infinity"

@@ -145,7 +145,12 @@ def masked_by_all_paths(value: Any, mask: Callable[[Any], Any], type_names: Coll
     if type_names:
         value = _rewrapped(masked_by_all_paths(_unwrapped(value, type_names), mask), value, type_names)
     # Mask the inner rows first. Masking the whole value could hide the fields by which the envelope is recognized.
-    if rows := ("payload",) if is_wrapped(value) else ("before", "after") if is_envelope(value) else ():
+    rows: tuple[str, ...] = ()
+    if is_wrapped(value):
+        rows = ("payload",)
+    elif is_envelope(value):
+        rows = ("before", "after")
+    if rows:
         value = value | {name: masked_by_all_paths(value[name], mask) for name in rows if name in value}
     return mask(value)
 

@@ -314,8 +314,12 @@ class RegistryClient:
             return self._http.request(method, target, body, headers)
         except HttpFailure as error:
             hint = "; set ssl.ca.location to the CA certificate to trust" if error.is_untrusted else ""
-            kind = RegistryUnreachable if error.was_sent else RegistryUntrusted if hint else RegistryNotListening
-            raise kind(f"cannot reach the schema registry at {self.url}: {error}{hint}") from None
+            message = f"cannot reach the schema registry at {self.url}: {error}{hint}"
+            if error.was_sent:
+                raise RegistryUnreachable(message) from None
+            if error.is_untrusted:
+                raise RegistryUntrusted(message) from None
+            raise RegistryNotListening(message) from None
 
 
 def _registered(answer: Mapping[str, Any]) -> RegisteredSchema:

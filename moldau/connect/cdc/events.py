@@ -262,7 +262,12 @@ class TableEvents:
         """Build a record with Debezium's envelope. If `is_change` is false, it is not counted in a transaction."""
         transactions = self._transactions if is_change else None
         current = self.headers
-        common = current.deletes if after is None else current.reads if op == "r" else current.rows
+        if after is None:
+            common = current.deletes
+        elif op == "r":
+            common = current.reads
+        else:
+            common = current.rows
         if type(after) is InexactRow:
             headers = (*headers, *self._texts_header(after))
         now_ns = time.time_ns()

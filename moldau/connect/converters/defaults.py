@@ -37,7 +37,9 @@ def _filler(schema: Schema, optionals: bool, structs: dict[int, Filler | None]) 
         inner = structs[id(schema.fields)]
     if default is None and inner is None:
         return None
-    return lambda value: default if value is None else value if inner is None else inner(value)
+    if inner is None:
+        return lambda value: default if value is None else value
+    return lambda value: default if value is None else inner(value)
 
 
 def _filled_fields(value: Any, fields: dict[str, Filler]) -> Any:

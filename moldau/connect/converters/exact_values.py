@@ -42,7 +42,9 @@ def nearest(value: Any, schema: Schema, limits: FormatLimit) -> Any:
         return None if type(value) is float and not math.isfinite(value) else value
     drops_nulls = FormatLimit.NULLS_IN_COLLECTIONS in limits
     if value is None:
-        return ([] if schema.type == "array" else {}) if drops_nulls else None
+        if not drops_nulls:
+            return None
+        return [] if schema.type == "array" else {}
     if type(value) is dict:
         has_nulls = drops_nulls and None in value.values()
         return {key: item for key, item in value.items() if item is not None} if has_nulls else value

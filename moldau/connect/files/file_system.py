@@ -132,5 +132,10 @@ def why_not_text(data: bytes) -> str | None:
 
 
 def file_stat(status: os.stat_result) -> FileStat:
-    kind = "file" if stat.S_ISREG(status.st_mode) else "directory" if stat.S_ISDIR(status.st_mode) else "other"
+    if stat.S_ISREG(status.st_mode):
+        kind = "file"
+    elif stat.S_ISDIR(status.st_mode):
+        kind = "directory"
+    else:
+        kind = "other"
     return FileStat(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, kind)

@@ -173,7 +173,9 @@ class Connection:
         descriptor = self._socket.fileno()
         began_s = time.monotonic()
         is_ending = self._end_s is not None
-        wait_s = _QUIET_S if is_ending else self._patience_s if timed else None
+        wait_s = self._patience_s if timed else None
+        if is_ending:
+            wait_s = _QUIET_S
         ready: asyncio.Future[bool] = loop.create_future()
         self._waits.add(ready)
         timer = None if wait_s is None else loop.call_later(wait_s, _wake, ready, False)

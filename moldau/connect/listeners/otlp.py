@@ -201,7 +201,7 @@ class _Events:
         event = ParsedLine(
             nanoseconds // 1_000_000 or None,
             severity_of_otlp_number(number) or severity_of_level(record.severity_text),
-            body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
+            body if isinstance(body, str) else _body_text(body),
             _joined(fields | {BYTES_PATHS: None} if may_have_bytes else fields, attributes),
         )
         if may_have_bytes:
@@ -247,3 +247,8 @@ def _id(text: str | None) -> str | None:
     if not text or not text.strip("0"):
         return None
     return text if text.strip(_HEXADECIMAL) else text.lower()
+
+
+def _body_text(body: object) -> str:
+    """Return the message for a log body that is not a string: its JSON, or "" if there is no body."""
+    return "" if body is None else msgspec.json.encode(body).decode()

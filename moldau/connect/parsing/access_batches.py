@@ -115,7 +115,9 @@ def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterabl
     """
     ((old, new),) = replacements.items()
     count = column.count(old)
-    return column if not count else repeat(new) if count == len(column) else map(replacements.get, column, column)
+    if not count:
+        return column
+    return repeat(new) if count == len(column) else map(replacements.get, column, column)
 
 
 @lru_cache(64)

@@ -167,7 +167,9 @@ def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
             shape = r'(?:[^"\\]++|\\.)*' if is_json else r'[^"]*+|.*?'
         if name == "remote_addr" and after.startswith(":"):
             shape = r"[0-9]++\.[0-9.]++|[0-9a-f:.]{2,45}"
-        ending = r"\s*+\Z" if is_last and after else r"\Z" if is_last else ""
+        ending = ""
+        if is_last:
+            ending = r"\s*+\Z" if after else r"\Z"
         parts.append(f"(?>({shape or '.*?'}){re.escape(after)}{ending})")
         names.append(name)
         joined = ""

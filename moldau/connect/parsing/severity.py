@@ -266,4 +266,6 @@ def severity_of_otlp_number(number: object) -> str | None:
 
 def severity_of_status(status: str) -> str:
     """Return the severity for an HTTP status: `error` for 5xx, `warning` for 4xx, and `info` below that."""
-    return ERROR if status >= "5" else WARNING if status >= "4" else INFO
+    if status >= "5":
+        return ERROR
+    return WARNING if status >= "4" else INFO

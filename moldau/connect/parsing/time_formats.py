@@ -98,7 +98,11 @@ def _java_parts(form: str) -> Iterator[str]:
         letter = _JAVA_LETTERS.get(field[0])
         if letter is None:
             raise ValueError(f"{field} is not supported in a time format; put literal text in single quotes")
-        yield _PARTS["y" if letter == "Y" and len(field) == 2 else "b" if letter == "m" and len(field) > 2 else letter]
+        if letter == "Y" and len(field) == 2:
+            letter = "y"
+        elif letter == "m" and len(field) > 2:
+            letter = "b"
+        yield _PARTS[letter]
 
 
 def _read(pattern: re.Pattern[str], times: TimestampParser, text: str) -> int | None:

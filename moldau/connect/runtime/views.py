@@ -83,7 +83,9 @@ class ConnectorView:
 
     @property
     def type(self) -> str:
-        return "unknown" if self.kind is None else "source" if issubclass(self.kind, SourceConnector) else "sink"
+        if self.kind is None:
+            return "unknown"
+        return "source" if issubclass(self.kind, SourceConnector) else "sink"
 
     @property
     def passwords(self) -> list[str]:

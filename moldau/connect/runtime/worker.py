@@ -122,7 +122,9 @@ class ConnectWorker:
     def view(self, name: str) -> ConnectorView | None:
         running = self._connectors.get(name)
         invalid = self._invalid.get(name)
-        return running.view() if running is not None else None if invalid is None else _shown_invalid(invalid)
+        if running is not None:
+            return running.view()
+        return None if invalid is None else _shown_invalid(invalid)
 
     def storage_warning(self, name: str) -> str:
         """Return why a restart would undo a connector's last change, or "" if the change is saved."""

@@ -226,7 +226,9 @@ class Paths:
             return self._escaped(value) if len(value) <= _VALUE_MAX else escaped(value)
         if isinstance(value, dict | list | bytes):
             raise ValueError(f"the field {name} (partition.field.name) must be text, a number, a boolean or a time")
-        return NULL if value is None else str(value).lower() if isinstance(value, bool) else escaped(str(value))
+        if value is None:
+            return NULL
+        return str(value).lower() if isinstance(value, bool) else escaped(str(value))
 
     def stem(self, topic: str, partition: str, origin: TopicPartition, offset: int) -> str:
         """Return the object key, without extension, for a file that starts at `offset`.

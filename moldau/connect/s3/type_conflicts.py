@@ -51,7 +51,12 @@ def _conflicts(earlier: ColumnType, new: ColumnType, path: str) -> Iterator[tupl
     if earlier.name == new.name:
         for name, field in new.fields.items():
             if name in earlier.fields:
-                step = "[]" if new.name == "list" else f".{name}" if path else name
+                if new.name == "list":
+                    step = "[]"
+                elif path:
+                    step = f".{name}"
+                else:
+                    step = name
                 yield from _conflicts(earlier.fields[name], field, path + step)
     elif "null" not in (earlier.name, new.name):
         earlier_form = _FORMS.get(earlier.name, "a single value")

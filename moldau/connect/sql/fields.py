@@ -9,7 +9,7 @@ a bad record.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time
 from typing import Any
 
@@ -47,7 +47,13 @@ def is_read_as_text(column: TypeEngine[Any]) -> bool:
 
 def parsed_times(kind: ColumnKind, texts: Sequence[str | None]) -> list[Any]:
     """Parse PostgreSQL's dates or times. Values that Python cannot represent, such as infinity, stay text."""
-    parse = date.fromisoformat if kind is ColumnKind.DATE else _time if kind is ColumnKind.TIME else _timestamp
+    parse: Callable[[str], Any]
+    if kind is ColumnKind.DATE:
+        parse = date.fromisoformat
+    elif kind is ColumnKind.TIME:
+        parse = _time
+    else:
+        parse = _timestamp
 
     def parsed(text: str) -> Any:
         try:
@@ -95,9 +101,9 @@ def column_schema(column: TypeEngine[Any]) -> Schema:
     if kind is ColumnKind.DECIMAL:
         return _decimal_schema(column)
     if kind is ColumnKind.INTEGER:
-        small = isinstance(column, sa.SmallInteger)
-        big = isinstance(column, sa.BigInteger)
-        return Schema("int16" if small else "int64" if big else "int32", optional=True)
+        if isinstance(column, sa.SmallInteger):
+            return Schema("int16", optional=True)
+        return Schema("int64" if isinstance(column, sa.BigInteger) else "int32", optional=True)
     return Schema("float" if isinstance(column, sa.REAL) else _PLAIN[kind], optional=True)
 
 

@@ -78,7 +78,9 @@ class Suspect:
         surplus = len(target.rows) - len(source.rows)
         if source.changes and target.changes and (surplus or not self._never_equal & ~source.changed_columns):
             return Verdict.CHANGING
-        return Verdict.DIFFERENT if not surplus else Verdict.EXTRA if surplus > 0 else Verdict.MISSING
+        if not surplus:
+            return Verdict.DIFFERENT
+        return Verdict.EXTRA if surplus > 0 else Verdict.MISSING
 
     @property
     def _differing(self) -> int:

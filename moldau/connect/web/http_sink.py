@@ -144,7 +144,12 @@ class HttpSink(UrlSink):
         self.has_topic_urls = "topic" in self._variables
         if not self._variables <= {"topic", "key"}:
             raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
-        implied = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
+        if self.token:
+            implied = "BEARER"
+        elif self.user or self.server.authorization:
+            implied = "BASIC"
+        else:
+            implied = "NONE"
         if self.auth not in (None, implied):
             raise BadSettings({"auth.type": f"it must be {implied} to match the configured credentials"})
         if not self.as_array and self.form != "json":

@@ -60,7 +60,9 @@ MSGPACK_TYPE = ColumnType()
 
 def effective_type(own: ColumnType, of_header: ColumnType) -> ColumnType:
     """Return the type from a key's or value's own schema, or the header's type if there is no schema."""
-    return of_header if own is UNKNOWN_TYPE else _without_scales(of_header) if own is MSGPACK_TYPE else own
+    if own is UNKNOWN_TYPE:
+        return of_header
+    return _without_scales(of_header) if own is MSGPACK_TYPE else own
 
 
 @lru_cache
@@ -121,7 +123,11 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
         properties = part.properties
         logical = _AVRO_NAMES.get((part.logical or "").removeprefix("local-"))
         columns = part.fields if depth and isinstance(part, AvroRecord) else ()
-        items = part.items if isinstance(part, AvroArray) else part.values if isinstance(part, AvroMap) else None
+        items = None
+        if isinstance(part, AvroArray):
+            items = part.items
+        elif isinstance(part, AvroMap):
+            items = part.values
         return ColumnType(
             logical or _semantic(properties.get("connect.name", part.label)) or part.kind,
             properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),

@@ -70,7 +70,9 @@ class _AvroDerivation:
     def derive(self, info: mi.Type, before: AvroType | None, path: str) -> AvroType:
         """Return the Avro type for a Python type. `before` is the same field's type in the latest registered schema."""
         others, nullable = shapes.alternatives(info)
-        earlier = before.branches if isinstance(before, AvroUnion) else [before] if before else []
+        earlier = [before] if before else []
+        if isinstance(before, AvroUnion):
+            earlier = before.branches
         branches = [AvroType(kind="null")] * nullable + [self._one(member, earlier, path) for member in others]
         if sum(isinstance(branch, AvroRecord) for branch in branches) > 1:
             raise shapes.unsupported(info, path, "Avro")

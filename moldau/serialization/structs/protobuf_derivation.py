@@ -168,7 +168,12 @@ class _ProtobufDerivation:
             field.type, field.type_name = Field.TYPE_ENUM, self._enum(values, named, wanted)
         else:
             kinds = set(map(type, values))
-            known = _TYPES.get(mi.StrType if kinds == {str} else mi.IntType if kinds == {int} else type(info))
+            if kinds == {str}:
+                known = _TYPES.get(mi.StrType)
+            elif kinds == {int}:
+                known = _TYPES.get(mi.IntType)
+            else:
+                known = _TYPES.get(type(info))
             if known is None or (isinstance(info, mi.DateTimeType) and info.tz is False):
                 raise shapes.unsupported(info, path, "Protobuf")
             if before not in known:

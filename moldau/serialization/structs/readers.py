@@ -117,7 +117,9 @@ def _as_int(value: Any) -> Any:
 
 
 def _as_str(value: Any) -> Any:
-    return value.decode() if isinstance(value, bytes) else str(value) if isinstance(value, UUID) else value
+    if isinstance(value, bytes):
+        return value.decode()
+    return str(value) if isinstance(value, UUID) else value
 
 
 def _as_bytes(value: Any) -> Any:

@@ -75,7 +75,9 @@ def _plain(value: Any, places: TimestampPlaces) -> Any:
         return {key: _plain(item, places) for key, item in value.items()}
     if isinstance(value, Enum):
         return value.value
-    return str(value) if isinstance(value, UUID) else bytes(value) if kind is bytearray else value
+    if isinstance(value, UUID):
+        return str(value)
+    return bytes(value) if kind is bytearray else value
 
 
 def _avro_timestamps(kind: AvroType, known: dict[int, dict[str, TimestampPlaces]]) -> TimestampPlaces:

@@ -151,7 +151,12 @@ def split_copy_line(line: bytes) -> RawRow:
     values: RawRow = line[:-1].split(b"\t")
     if b"\\" not in line:
         return values
-    return [None if text == b"\\N" else _ESCAPE.sub(_unescaped, text) if b"\\" in text else text for text in values]
+    for at, text in enumerate(values):
+        if text == b"\\N":
+            values[at] = None
+        elif b"\\" in text:
+            values[at] = _ESCAPE.sub(_unescaped, text)
+    return values
 
 
 def _unescaped(match: re.Match[bytes]) -> bytes:

@@ -194,7 +194,9 @@ class _ProtobufValueReader:
 
 
 def _scalar_reader(schema: Schema) -> Mapper | None:
-    return Decimal if schema.type == "decimal" else shortest_float if schema.type == "float" else None
+    if schema.type == "decimal":
+        return Decimal
+    return shortest_float if schema.type == "float" else None
 
 
 def _map_of(read: Mapper | None, value: Any) -> dict[Any, Any]:

@@ -258,7 +258,12 @@ class LineReader:
             after = self._files.pread(handle, 2 * width, tracker.offset)
             if len(after) < width or after == crlf[:width]:
                 return b""
-            skipped = 2 * width if after == crlf else width if after[:width] == crlf[width:] else 0
+            if after == crlf:
+                skipped = 2 * width
+            elif after[:width] == crlf[width:]:
+                skipped = width
+            else:
+                skipped = 0
             is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == crlf[:width]
             # Warn if the writer has continued a line that was already returned. Do not warn about an overlong line,
             # which is split in any case. After a restart, such a line is recognized only by the large size of the last

@@ -188,7 +188,12 @@ class NewFiles:
         stat = matched[path]
         if key.endswith(BACKUP_SUFFIX) and key.removesuffix(BACKUP_SUFFIX) in matched:
             key = key.removesuffix(BACKUP_SUFFIX)
-        originals = [key] if key != path else [] if clock.is_first_scan else without_numbers(path)
+        if key != path:
+            originals = [key]
+        elif clock.is_first_scan:
+            originals = []
+        else:
+            originals = list(without_numbers(path))
         live = [file for name in originals for file in trackers.of(name) if file.path == name and file.matched]
         if key != path and key in matched and matched[key].id in trackers.by_id:
             live.append(trackers.by_id[matched[key].id])

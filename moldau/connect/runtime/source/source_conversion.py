@@ -49,7 +49,11 @@ class _LogHeaders(NamedTuple):
 
     def for_key(self, key: Any) -> tuple[tuple[str, bytes], ...]:
         """Return the log headers for a record with this key."""
-        name = key if type(key) is str else wrapped_name(key) if type(key) is dict else None
+        name: str | None = None
+        if type(key) is str:
+            name = key
+        elif type(key) is dict:
+            name = wrapped_name(key)
         headers = (log_header(name),) if name in self.origin_keys else ()
         return (*headers, PARSED_HEADER) if self.is_parsed else headers
 

@@ -78,8 +78,9 @@ def schema_of(column: TypeEngine[Any], address: MySQLAddress) -> Schema:
         return Schema(_INTEGER_SCHEMAS[type(column)][getattr(column, "unsigned", False)], optional=True)
     if isinstance(column, mysql.BIT):
         bits = column.length or 1
-        is_boolean = bits == 1 and address.has_booleans
-        return Schema("boolean" if is_boolean else "int8" if bits < 8 else "int64", optional=True)
+        if bits == 1 and address.has_booleans:
+            return Schema("boolean", optional=True)
+        return Schema("int8" if bits < 8 else "int64", optional=True)
     if isinstance(column, mysql.YEAR):
         return Schema("date" if address.year_is_date else "int16", optional=True)
     return column_schema(column)
@@ -107,7 +108,7 @@ def field(
         values = [None if value is None else _time(value) for value in values]
     elif schema.type in ("date", "timestamp"):
         if isinstance(column, mysql.YEAR):
-            values = [None if year is None else date(year, 1, 1) if year else "0000" for year in values]
+            values = [None if year is None else _first_day(year) for year in values]
         if str in map(type, values):
             least = date.min if schema.type == "date" else datetime.min
             values = [_zero_date(value, least, address) if isinstance(value, str) else value for value in values]
@@ -175,3 +176,8 @@ _PROTOCOL_TYPES = {
     12: "datetime",
     13: "year",
 }
+
+
+def _first_day(year: int) -> date | str:
+    """Return the first day of a YEAR value, or the text "0000" for MySQL's zero year."""
+    return date(year, 1, 1) if year else "0000"

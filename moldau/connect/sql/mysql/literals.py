@@ -41,7 +41,8 @@ def fitted(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> Sequ
     name = declared.partition("(")[0]
     kind = kind_of(type_)
     if name in ("bit", "year"):
-        return [None if value is None else _bits(value) if name == "bit" else _year(value) for value in values]
+        as_number = _bits if name == "bit" else _year
+        return [None if value is None else as_number(value) for value in values]
     if kind in _OWN_TEXT and str in map(type, values):
         values = [_temporal(kind, value) for value in values]
     else:

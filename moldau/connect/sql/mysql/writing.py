@@ -314,8 +314,12 @@ class MySQLWrites(Database):
         same = []
         for column, name, value in zip(columns, map(self.quote, columns), map(literal, row), strict=True):
             type_ = table.columns[column]
-            cast = "JSON" if isinstance(type_, sa.JSON) else "FLOAT" if isinstance(type_, sa.REAL) else None
-            same.append(f"{name} <=> CAST({value} AS {cast})" if cast else f"{name} <=> {value}")
+            if isinstance(type_, sa.JSON):
+                same.append(f"{name} <=> CAST({value} AS JSON)")
+            elif isinstance(type_, sa.REAL):
+                same.append(f"{name} <=> CAST({value} AS FLOAT)")
+            else:
+                same.append(f"{name} <=> {value}")
             # Also compare the bytes, because the column's collation may ignore case.
             if _TEXT.match(self._described[table.name].declared[column]):
                 same.append(f"CAST(CONVERT({name} USING utf8mb4) AS BINARY) <=> {value}")

@@ -663,7 +663,9 @@ def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any
 
 
 def _integer_bytes(type_: TypeEngine[Any]) -> int:
-    return 8 if isinstance(type_, sa.BigInteger) else 2 if isinstance(type_, sa.SmallInteger) else 4
+    if isinstance(type_, sa.BigInteger):
+        return 8
+    return 2 if isinstance(type_, sa.SmallInteger) else 4
 
 
 def _jsonb(text: str | None) -> bytes | None:

@@ -415,7 +415,12 @@ class TimestampPoller(TablePoller):
         self._settling: WriterBarrier[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
         is_unique = counting is not None and self._from.is_unique(self._column_name(counting))
-        self._together = 0 if is_unique else 1 if counting is None else 2
+        if is_unique:
+            self._together = 0
+        elif counting is None:
+            self._together = 1
+        else:
+            self._together = 2
         self._ahead = ReadAheadBuffer(asked.rows, together=self._together)
 
     def _as_stored(self, at: datetime) -> Any:

@@ -86,7 +86,9 @@ def time_text(millis: int) -> str:
 
     Anything before 1970-01-02 is written as just a time of day.
     """
-    return (ISO_TIME if millis < DAY_MS else ISO_TIMESTAMP if millis % DAY_MS else ISO_DATE).format(millis)
+    if millis < DAY_MS:
+        return ISO_TIME.format(millis)
+    return (ISO_TIMESTAMP if millis % DAY_MS else ISO_DATE).format(millis)
 
 
 def scalar_text(value: Any) -> str:

@@ -377,7 +377,9 @@ class Redact(MasksCopies, LogTransform):
     def _detectors(self) -> list[Detector]:
         """Return the configured built-in and custom detectors. Raise BadSettings if the selection is invalid."""
         custom = {name.removeprefix("regex."): text for name, text in self.named.items()}
-        listed = self.patterns if self.patterns is not None else [] if custom else ["email", "card"]
+        listed = self.patterns
+        if listed is None:
+            listed = [] if custom else ["email", "card"]
         if unknown := [name for name in listed if name not in BUILT_IN and name not in custom]:
             why = f"unknown pattern {unknown[0]}; available: {', '.join(BUILT_IN)}; or set regex.{unknown[0]}"
             raise BadSettings({"patterns": why})

@@ -105,7 +105,12 @@ class TextForm:
             return position
         if index := bisect_right(self._starts, position - is_end):
             (_, end), (encoded_start, encoded_end) = self._changes[index - 1]
-            position = encoded_end + position - end if position >= end else encoded_end if is_end else encoded_start
+            if position >= end:
+                position = encoded_end + position - end
+            elif is_end:
+                position = encoded_end
+            else:
+                position = encoded_start
         return self._encoded.original(position, is_end=is_end)
 
 

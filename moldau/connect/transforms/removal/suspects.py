@@ -67,4 +67,6 @@ def _searched_text(value: bytes) -> bytes:
         return value[1:-1]
     if value.startswith((b"[", b"{")):
         return b""  # matches anything, so a row with a removed list or object is always searched fully
-    return _ABSENT if value == b"null" else value.rstrip(b"0").rstrip(b".") if b"." in value else value
+    if value == b"null":
+        return _ABSENT
+    return value.rstrip(b"0").rstrip(b".") if b"." in value else value

@@ -67,7 +67,12 @@ class Documents:
         self._is_dated = "${timestamp}" in settings.name_format
         self._ignores_keys = settings.ignores_keys
         self._keyless = frozenset(settings.keyless_topics)
-        self._kind = "create" if self._is_stream else "update" if settings.write_method == "upsert" else "index"
+        if self._is_stream:
+            self._kind = "create"
+        elif settings.write_method == "upsert":
+            self._kind = "update"
+        else:
+            self._kind = "index"
         self._generates_ids = settings.generates_ids and self._kind != "update"
         self._dots = settings.dot_replacement
         self._time_fields = ("@timestamp", *settings.time_fields)

@@ -50,7 +50,7 @@ def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False
 
 def _difference(kind: str, path: str, why: str, written: str = "", read: str = "") -> SchemaDifference:
     """Create a SchemaDifference, deriving the field's path in the data from its path in the schema."""
-    steps = (f".{step[1]}" if step[1] else "[]" if step[2] else ".*" for step in _MEMBER.finditer(path))
+    steps = map(_data_step, _MEMBER.finditer(path))
     return SchemaDifference(kind, path, why, "".join(steps).removeprefix("."), written, read)
 
 
@@ -560,3 +560,10 @@ def _upper_snake(key: str) -> str:
 def _type_names(types: Iterable[str]) -> str:
     names = sorted("number" if name == "fraction" else name for name in types)
     return " or ".join(name for name in dict.fromkeys(names) if not (name == "integer" and "number" in names))
+
+
+def _data_step(member: re.Match[str]) -> str:
+    """Translate one step of a path in the schema to the step in the data: a field, an array's items, or any field."""
+    if member[1]:
+        return f".{member[1]}"
+    return "[]" if member[2] else ".*"

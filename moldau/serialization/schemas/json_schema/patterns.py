@@ -307,7 +307,9 @@ class _PatternCompiler:
         self._position = end + 1
         if int(least) > _MAX_SIZE or int(most or 0) > _MAX_SIZE:
             raise UnsupportedPattern
-        return int(least), int(most) if most else None if comma else int(least)
+        if most:
+            return int(least), int(most)
+        return int(least), None if comma else int(least)
 
     def _escape(self) -> CharTest:
         """Parse the escape after a backslash, and return its character test."""

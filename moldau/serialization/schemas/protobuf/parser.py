@@ -286,7 +286,9 @@ class _ProtoParser:
         tokens = self._tokens
         for _ in tokens.separated(","):
             first = tokens.integer()
-            last = first if not tokens.maybe("to") else most if tokens.maybe("max") else tokens.integer()
+            last = first
+            if tokens.maybe("to"):
+                last = most if tokens.maybe("max") else tokens.integer()
             if not -MAX_ENUM - 1 <= first <= last <= most:
                 tokens.fail("a range must go from a smaller to a larger number")
             ranges.add(start=first, end=last + beyond)

@@ -29,10 +29,14 @@ def array(text: bytes, parse: Callable[[bytes], Any]) -> list[Any]:
     content = text[text.index(b"{") + 1 : -1]  # skip the optional bounds, such as "[0:2]="
     if content.startswith(b"{"):
         raise ValueError("only arrays of one dimension are supported")
-    return [
-        parse(_unquoted(match[1])) if match[2] is None else None if match[2] == b"NULL" else parse(match[2])
-        for match in _ELEMENT.finditer(content)
-    ]
+    elements = []
+    for match in _ELEMENT.finditer(content):
+        quoted, bare = match.group(1, 2)
+        if bare is None:
+            elements.append(parse(_unquoted(quoted)))
+        else:
+            elements.append(None if bare == b"NULL" else parse(bare))
+    return elements
 
 
 def hstore(text: bytes) -> dict[str, str | None]:

@@ -267,8 +267,7 @@ class Widening:
             is_fixed = self._declared(table, column).startswith("binary")
             return wanted if wanted_kind is kind and not is_fixed else None
         if kind in _NUMBERS and wanted_kind is ColumnKind.INTEGER:
-            is_large = getattr(type_, "unsigned", False) and isinstance(type_, sa.BigInteger)
-            return sa.Numeric(20, 0) if is_large else sa.BigInteger() if kind in _NUMBERS[:2] else None
+            return _wider_for_integers(type_, kind)
         if kind in _NUMBERS and (wanted_kind is ColumnKind.FLOAT or _converts(ColumnKind.DECIMAL, values)):
             if wanted_kind is ColumnKind.FLOAT or (family == "sqlite" and schema is not None):
                 return wanted
@@ -316,3 +315,10 @@ def _converts(kind: ColumnKind, values: Sequence[Any]) -> bool:
         convert(kind, values)
         return True
     return False
+
+
+def _wider_for_integers(type_: _Type, kind: ColumnKind) -> _Type | None:
+    """Return the type to which a numeric column is widened for larger integers, or None if there is none."""
+    if getattr(type_, "unsigned", False) and isinstance(type_, sa.BigInteger):
+        return sa.Numeric(20, 0)
+    return sa.BigInteger() if kind in _NUMBERS[:2] else None
