@@ -42,6 +42,7 @@ from moldau.sql.tables import quoted
 
 _CLOCKS = {"current_date": DATE, "current_timestamp": TIMESTAMPTZ, "localtimestamp": TIMESTAMP, "localtime": TIME}
 _INTERVAL_PARAMETERS = ("years", "months", "weeks", "days", "hours", "mins", "secs")
+_RANKS = ("rank", "dense_rank", "percent_rank", "cume_dist")
 _SYNTAX = Type("native", "")  # the type of a lambda or a named argument, which only DuckDB's functions accept
 
 
@@ -74,6 +75,8 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
     if is_distinct := bool(nodes) and isinstance(nodes[0], exp.Distinct):
         nodes[:1] = nodes[0].expressions
     name = node.name.lower()
+    if sorted_nodes and name in _RANKS:
+        raise unsupported(f"{name} with WITHIN GROUP", "count the preceding rows with count(*) FILTER (WHERE ...)")
     arguments = _arguments(name, nodes + sorted_nodes, scope)
     if is_distinct:
         arguments = list(map(comparable, arguments))
@@ -220,6 +223,18 @@ def _keyword_function(node: exp.Expr, scope: Scope) -> Value:
 
 for _node_class in KEYWORD_FUNCTIONS:
     translate_node.register(_node_class, _keyword_function)
+
+
+@translate_node.register
+def _json_object(node: exp.JSONObject, scope: Scope) -> Value:
+    """Translate `JSON_OBJECT(key VALUE value, ... RETURNING type)`."""
+    require_only(node, "expressions", "return_type")
+    returned = node.args.get("return_type")
+    kind = excerpt(returned).lower() if returned else "json"
+    parts = [part for pair in node.expressions for part in (pair.args.get("this"), pair.expression)]
+    if kind not in ("json", "jsonb") or not all(parts):
+        raise unsupported("this form of JSON_OBJECT", "use jsonb_build_object")
+    return scope.context.call(f"{kind}_build_object", *(translate(part, scope) for part in parts))
 
 
 @translate_node.register

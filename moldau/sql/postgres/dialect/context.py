@@ -8,6 +8,7 @@ from dataclasses import replace
 from moldau.sql.postgres.dialect.errors import invalid, mismatch, unsupported
 from moldau.sql.postgres.dialect.model import (
     INTEGERS,
+    JSONB,
     NUMERIC,
     STRINGS,
     TEXT,
@@ -126,6 +127,8 @@ class QueryContext(Context):
 
     def _from_native(self, value: Value, target: Type) -> Value:
         """Translate a cast from a type that only DuckDB has."""
+        if target in STRINGS and value.type.is_object:
+            return self.cast(Value(f"to_json({value})", JSONB), target)
         if target in STRINGS and value.type.duckdb.startswith(("STRUCT", "TUPLE")):
             raise unsupported("the text of a row or struct", "use to_json")
         if target in STRINGS and value.type.duckdb.endswith("]"):
@@ -185,5 +188,7 @@ def _no_match(call: Call) -> str:
     rules = [rule for rule in RULES[call.name] if RANGE_BOUNDS.keys().isdisjoint(rule.parameters)]
     if not rules:
         return f"{message}; it needs a range column of a captured table"
+    if not any(rule.parameters for rule in rules):
+        return f"{message}; it takes no arguments"
     signatures = " or ".join(f"({', '.join(rule.parameters)})" for rule in rules)
     return f"{message}; cast the arguments to {signatures}"

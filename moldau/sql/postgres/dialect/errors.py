@@ -6,12 +6,10 @@ import duckdb
 
 from moldau.sql.errors import QueryError
 
-USE_DUCKDB = "To use DuckDB's syntax and results in this session, run SET moldau.dialect = duckdb"
-
 
 def unsupported(what: str, advice: str = "") -> QueryError:
     """Return the error for something that PostgreSQL can do, but that could give another result here."""
-    advice = f"; {advice}" if advice else f". {USE_DUCKDB}"
+    advice = f"; {advice}" if advice else ""
     return QueryError(f"Not implemented Error: {what} is not supported in the postgres dialect{advice}")
 
 

@@ -377,6 +377,11 @@ def _subscript(node: exp.Bracket, scope: Scope) -> Value:
         case _:
             raise unsupported(excerpt(node))
     indexes = [translate(index, scope) for index in nodes]
+    if len(indexes) == 1 and not isinstance(node.parent, exp.Dot):  # `lines[1].sku` is DuckDB's syntax
+        if container.type.is_object:
+            container = predicates.as_json(container)
+        elif container.type.is_object_list and isinstance(node.this.unnest(), exp.Column | exp.Dot):
+            raise unsupported("a subscript of a list of structs", "use ->, which counts from 0")
     if container.type.name in ("native", "text"):
         part = scope.bound(f"(({container})[{':'.join(map(str, indexes))}])")
         if container.fields or not container.type.fields:

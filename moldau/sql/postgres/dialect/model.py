@@ -37,6 +37,16 @@ class Type:
     has_mixed_lengths: bool = False
     fields: tuple[tuple[str, Type], ...] = ()
 
+    @property
+    def is_object(self) -> bool:
+        """Whether this is a struct or map of DuckDB, which clients see as a jsonb object."""
+        return self.duckdb.startswith(("STRUCT(", "MAP(")) and self.duckdb.endswith(")") and not self.fields
+
+    @property
+    def is_object_list(self) -> bool:
+        """Whether this is a list of structs or maps, which clients see as a jsonb array."""
+        return self.duckdb.endswith("[]") and element_type(self).is_object
+
     def array(self) -> Type:
         """Return the type of an array whose elements have this type."""
         if self.element or self.name == "native":

@@ -33,6 +33,7 @@ _NAMES: dict[type[exp.Expr], str] = {
     exp.AtTimeZone: "timezone",
     exp.Exists: "exists",
     exp.Extract: "extract",
+    exp.JSONObject: "json_object",
     exp.Overlaps: "overlaps",
     exp.Overlay: "overlay",
     exp.StrPosition: "position",

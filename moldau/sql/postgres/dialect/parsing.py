@@ -13,17 +13,19 @@ from sqlglot.parsers.postgres import PostgresParser
 from sqlglot.tokenizer_core import Token, TokenType
 
 from moldau.sql.errors import QueryError
-from moldau.sql.postgres.dialect.errors import USE_DUCKDB, unsupported
+from moldau.sql.postgres.dialect.errors import unsupported
+from moldau.sql.postgres.dialect.rules.rejected import JSON_SYNTAX
 
 LAMBDA = "lambda "
 
 _DIALECT = Postgres()
+_USE_DUCKDB = "If this is syntax that only DuckDB has, run SET moldau.dialect = duckdb"
 _LOOKAHEAD = 5
 _QUERY_STARTS = ("SELECT", "WITH", "VALUES", "TABLE", "FROM", "(")
 _DUCKDB_CLAUSES = {("COLUMNS", "("), ("PIVOT", "("), ("UNPIVOT", "("), ("USING", "SAMPLE"), ("MAP", "{")}
 _INTERVAL_FIELDS = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
 # These functions have keywords between their arguments.
-_SPECIAL_SYNTAX = ("CAST", "TRY_CAST", "EXTRACT", "OVERLAY", "POSITION", "SUBSTRING", "TRIM")
+_SPECIAL_SYNTAX = ("CAST", "TRY_CAST", "EXTRACT", "JSON_OBJECT", "OVERLAY", "POSITION", "SUBSTRING", "TRIM")
 _JSON_OPERATORS = {
     TokenType.ARROW: "->",
     TokenType.DARROW: "->>",
@@ -45,6 +47,7 @@ class _Parser(PostgresParser):
     JSON_OPERATORS: ClassVar[dict[TokenType, Any]] = {
         token: _operator(symbol) for token, symbol in _JSON_OPERATORS.items()
     }
+    JSON_KEY_VALUE_SEPARATOR_TOKENS: ClassVar[set[TokenType]] = {TokenType.COLON}
     LAMBDAS: ClassVar[dict[TokenType, Any]] = {TokenType.FARROW: PostgresParser.LAMBDAS[TokenType.FARROW]}
 
 
@@ -72,8 +75,10 @@ def parse(text: str, tokens: list[Token]) -> exp.Expr:
     try:
         trees = [tree for tree in _Parser(dialect=_DIALECT).parse(_adapted(tokens), text) if tree]
     except ParseError as error:
+        if any(problem["description"].endswith("JSONKeyValue'>") for problem in error.errors):
+            raise unsupported("json_object with arrays", "use jsonb_build_object") from None
         place = f' at or near "{error.errors[0]["highlight"]}"' if error.errors else ""
-        raise QueryError(f"Parser Error: syntax error{place}. {USE_DUCKDB}") from None
+        raise QueryError(f"Parser Error: syntax error{place}. {_USE_DUCKDB}") from None
     trees = [tree for tree in trees if not isinstance(tree, exp.Semicolon)]
     if len(trees) != 1 or trees[0].find(exp.DML, exp.Into):
         raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
@@ -146,6 +151,8 @@ def _replacement(tokens: list[Token], words: list[str]) -> tuple[int, list[Token
             return 1, [token(TokenType.OPERATOR, "OPERATOR"), *enclosed([first])]
         case ['"', "(", *_] if first.text == "position":  # sqlglot would swap the arguments
             raise unsupported('"position" as an ordinary function', "use strpos")
+        case [name, "(", *_] if name in JSON_SYNTAX:  # sqlglot would report their clauses as syntax errors
+            raise unsupported(name, JSON_SYNTAX[name])
         case ["UNNEST", "(", *_]:
             return 1, [token(TokenType.VAR, "unnest")]
         case ["/", "/", *_]:

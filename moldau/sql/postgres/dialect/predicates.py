@@ -14,6 +14,7 @@ from moldau.sql.postgres.dialect.model import (
     JSONB,
     NULL,
     UNKNOWN,
+    Type,
     Value,
     if_present,
     named_type,
@@ -38,7 +39,7 @@ def operation(symbol: str, left: Value, right: Value, scope: Scope) -> Value:
         return scope.context.call(symbol, left, right)
     if (left.fields or right.fields) and symbol not in _COMPARISONS:
         raise unsupported(f"{symbol} with a row", "use its fields")
-    if symbol in _JSON_OPERATORS or JSONB in (left.type, right.type):
+    if _is_json_operation(symbol, left.type, right.type):
         return scope.context.call(symbol, as_json(left), as_json(right))
     if left.type.duckdb == "JSON" and symbol.lstrip("!").startswith("~"):
         return scope.context.call(symbol, scope.bound(f"({left} ->> '$')"), right)
@@ -184,6 +185,14 @@ def over_array(symbol: str, quantifier: str, value: Value, array: Value, scope: 
     )
     template = "CASE WHEN list_contains({0}, {1}) THEN {1} WHEN list_count({0}) = len({0}) THEN NOT {1} END"
     return Value(fill(template, results, str(quantifier == "ANY")), BOOL)
+
+
+def _is_json_operation(symbol: str, left: Type, right: Type) -> bool:
+    """Return whether an operator takes its structs, maps and nested lists as jsonb."""
+    if symbol in _JSON_OPERATORS or JSONB in (left, right):
+        return True
+    has_objects = any(kind.is_object or kind.is_object_list for kind in (left, right))
+    return has_objects and (symbol in ("||", "-") or UNKNOWN in (left, right))
 
 
 def _compared(left: Value, right: Value, scope: Scope) -> list[Value]:

@@ -31,6 +31,8 @@ _CACHED_CHARACTERS_MAX = 10_000  # the syntax tree of a longer query would keep 
 _EXPLAIN = re.compile(r"(?i)\s*EXPLAIN\s+(ANALY[SZ]E\s+)?")
 _CATALOG_WORDS = {r"pg_(?!catalog)\w+", "information_schema", "oid", "reg(class|type|namespace|role|proc)", *FUNCTIONS}
 _CATALOG_NAME = re.compile(rf"(?i)\b({'|'.join(_CATALOG_WORDS - RULES.keys())})\b")
+# DuckDB's message shows the translation, and recommends a setting that the port does not have.
+_DIVISION_BY_ZERO = re.compile(r"(?is)Division by zero.*error_on_division_by_zero.*")
 _PYTHON_ERROR = re.compile(r"Python exception occurred while executing the UDF: \w+: (.*)(?s:.*)")
 
 
@@ -118,7 +120,9 @@ class DialectQueries:
             result = self._database.query_translated(prefix + text, strings, for_tables)
         except QueryError as error:
             # DuckDB's excerpt would show the translation, which the user has never seen.
-            error.args = (_PYTHON_ERROR.sub(r"\1", re.sub(r"\n+LINE \d+:.*\n *\^+", "", str(error))),)
+            message = re.sub(r"\n+LINE \d+:.*\n *\^+", "", str(error))
+            message = _DIVISION_BY_ZERO.sub("division by zero", message)
+            error.args = (_PYTHON_ERROR.sub(r"\1", message),)
             raise
         return result, translations[-1]
 

@@ -61,7 +61,7 @@ class Binding:
         parameters: The value of each parameter, by number.
         describe: Returns the names and DuckDB types of a query's columns.
         translate_query: Translates a subquery.
-        origins: The keys and source types of the open captured tables.
+        origins: The keys and source types of the open views and captured tables.
         cte_stubs: The definitions of the query's WITH tables, with their stubs in place of their queries.
         reads_json_members: Whether the query reads a member of a JSON value with DuckDB's dot.
     """

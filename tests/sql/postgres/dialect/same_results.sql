@@ -147,3 +147,6 @@ SELECT jsonb_agg(coalesce(price, 0) ORDER BY id)::text FROM orders
 SELECT to_json(a[1])::text, to_json(a[1:2])::text, to_json(x)::text, to_json(unnest(a))::text FROM (SELECT array_agg(o ORDER BY id) a FROM orders o WHERE id < 4) t, unnest(a) x
 SELECT abs(coalesce(price, 0))::text, (-coalesce(price, 0))::text, sum(coalesce(price, 1)) OVER (ORDER BY id ROWS 1 PRECEDING)::text FROM orders
 SELECT quantity, sum(CASE WHEN paid THEN price ELSE 0 END)::text, avg(coalesce(rate, 0))::text FROM orders GROUP BY 1
+SELECT JSON_OBJECT((('a')::text) VALUE id, 'b' VALUE price + 1 RETURNING JSONB), JSON_OBJECT('a' VALUE paid)::text, JSON_OBJECT(RETURNING JSONB) FROM orders
+SELECT substring(u FROM 'https?://(?:www\.)?([^/]+)'), regexp_match(u, '//(www\.)?([^/]*)'), regexp_replace(u, '(?:www\.)?([^/]+)', '<\1>', 'g') FROM unnest(ARRAY['http://www.a.b/c', 'https://www./', 'http://www.www.a', 'http://wwwa', 'http:///http://a', '']) u
+SELECT pg_size_pretty(n), pg_size_pretty(-n * 1.0) FROM unnest(ARRAY[0, 10239, 10240, 10752, 10485247, 10485248, 10736893951, 10736893952, 9223372036854775807]) n

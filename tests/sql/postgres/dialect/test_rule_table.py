@@ -9,7 +9,7 @@ import pytest
 from moldau.sql.postgres.catalog.contents import FUNCTIONS
 from moldau.sql.postgres.dialect import translator  # noqa: F401 - fills the table
 from moldau.sql.postgres.dialect.model import TYPES
-from moldau.sql.postgres.dialect.rules.rejected import REJECTED
+from moldau.sql.postgres.dialect.rules.rejected import JSON_SYNTAX, REJECTED
 from moldau.sql.postgres.dialect.table import RULES
 from tests.sql.postgres.comparison.engines import live_postgresql, moldau_in_process
 from tests.sql.postgres.comparison.verdicts import SILENT, Comparison, Verdict
@@ -19,6 +19,13 @@ pytestmark = pytest.mark.external
 SIGNATURES = """
 SELECT proname, proargtypes::oid[], prorettype, proretset, prokind FROM pg_proc
 UNION ALL SELECT oprname, array_remove(ARRAY[oprleft, oprright], 0), oprresult, false, 'o' FROM pg_operator
+"""
+PUBLIC_FUNCTIONS = r"""
+SELECT proname FROM pg_proc p WHERE pronamespace = 'pg_catalog'::regnamespace
+AND proname !~ '^(_|RI_|pg_stat_get|binary_upgrade)'
+AND NOT (proargtypes::oid[] || prorettype) && ARRAY['internal', 'cstring', 'trigger']::regtype[]::oid[]
+AND obj_description(oid, 'pg_proc')
+    !~ '^(implementation of|I/O|aggregate \w+ function|hash|less-equal-greater|window RANGE)'
 """
 ABOUT_THE_SERVER = re.compile(r"pg_|has_|inet_|current_|session_|version|set_config|\w+_description")
 UNREPEATABLE = {"random", "gen_random_uuid", "now", "statement_timestamp", "transaction_timestamp"}
@@ -88,6 +95,10 @@ def test_no_function_of_postgresql_reaches_duckdb_without_a_rule(comparison, cat
     unverified = shared - RULES.keys() - REJECTED - FUNCTIONS - TYPES.keys()
     assert not [name for name in unverified if name.isidentifier() and not ABOUT_THE_SERVER.match(name)]
     assert not REJECTED & RULES.keys()
+    public = {name for [name] in comparison.postgresql(PUBLIC_FUNCTIONS, "UTC").rows}
+    assert not public - in_duckdb - RULES.keys() - REJECTED - FUNCTIONS - TYPES.keys()
+    keywords = {word for [word] in comparison.postgresql("SELECT upper(word) FROM pg_get_keywords()", "UTC").rows}
+    assert {word for word in keywords if word.startswith("JSON_")} == {"JSON_OBJECT", *JSON_SYNTAX}
 
 
 def test_an_operator_without_a_rule_is_rejected(comparison, catalog):

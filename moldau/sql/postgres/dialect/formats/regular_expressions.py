@@ -33,6 +33,11 @@ _ANCHORS = {"^": "^", "$": "$", r"\A": "^", r"\Z": "$"}
 _BRACKETS = r"\[\^?+\]?+(?>(?:\[:\w+:\]|\\.|[^\]\\])*)\]"
 _QUANTIFIER = re.compile(r"([*+?]|\{(\d+)(,\d*)?\})(\??)")
 _TOKEN = re.compile(rf"{_BRACKETS}|\(\?.|\\.|{_QUANTIFIER.pattern}|.", re.DOTALL)
+# Matches tokens that are each preceded by a zero byte.
+_OPTIONAL_PREFIX = re.compile(
+    r"\0\((\?:)?(?P<word>(\0([\w/:@-]|\\x\{\w+\}))+)\0\)\0\?"
+    r"(?P<rest>(?P<group>\0\()?\0(?P<repeated>\.|\[[^\0]+)\0[+*](?(group)\0\)))\Z"
+)
 _ANALYZED_TOKENS_MAX = 200
 # Two sets of characters overlap if they share one of these characters, or one that the pattern has.
 _SAMPLE = "".join(map(chr, range(128))) + "žŽ日€\u0663\u2003"
@@ -76,11 +81,31 @@ def check_extraction(expression: Expression, *, is_global: bool) -> None:
         raise ValueError("repeating a regular expression that can match nothing is not supported; write + instead of *")
     if analysis.is_sequence and len(analysis.laziness) < 2:
         return
+    if shorter := _without_optional_prefix(expression):
+        analysis = _Analysis(shorter)
+        whole = analysis.alternatives()
     if True in analysis.laziness or not analysis.is_deterministic(whole):
         raise ValueError(
             "extracting with an ambiguous regular expression is not supported, because PostgreSQL may choose another "
-            "match; start each alternative with a different character, or use DuckDB's regexp_extract"
+            "match; use DuckDB's regexp_extract(text, pattern, group_number), which returns '' if nothing matches"
         )
+
+
+def _without_optional_prefix(expression: Expression) -> Expression | None:
+    """Remove an optional word before a final repetition that also matches the word, as in `(?:www-)?([^/]+)`.
+
+    The match has the same end with and without the word, and both databases prefer to match the word.
+    Return None if the expression does not end in this way.
+    """
+    ending = _OPTIONAL_PREFIX.search("\0".join(["", *expression.tokens]))
+    if not ending:
+        return None
+    characters = [chr(int(token[3:-1], 16)) if len(token) > 1 else token for token in ending["word"].split("\0")[1:]]
+    flags = expression.text.partition(")")[0] + ")"
+    if pc.match_substring_regex(pa.array(characters), flags + ending["repeated"]).false_count:
+        return None
+    tokens = ending.string[: ending.start()] + ending["rest"]
+    return expression._replace(tokens=tuple(tokens.split("\0")[1:]))
 
 
 def _token(token: str) -> str:
