@@ -137,6 +137,8 @@ class Database:
     def query_translated(self, text: str, values: Iterable[Any], translate: Translator) -> Result:
         """Run one query that is written in another dialect. For internal use.
 
+        Objects without a schema have the type JSON in such a query.
+
         Args:
             text: The query as the user wrote it.
             values: The values of its parameters, which may name topics.
@@ -146,6 +148,7 @@ class Database:
             The rows.
         """
         with _cluster_errors(), self._running(text, values) as run:
+            run.keeps_json = True
             result = Execution(run, self._catalog, Statement(text, "SELECT", False), None, translate).result()
         return self._with_report(run, result)
 

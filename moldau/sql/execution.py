@@ -29,7 +29,7 @@ from moldau.sql.result import Result, no_rows, result_of
 from moldau.sql.run import QueryRun
 from moldau.sql.side_effects import has_lasting_effects, reject_piped_input
 from moldau.sql.statements import Statement
-from moldau.sql.tables import Inference, Origins, ScannedTable, quoted
+from moldau.sql.tables import Inference, Origin, Origins, ScannedTable, quoted
 
 # A scan that DuckDB has optimized away is detected by an EMPTY_RESULT in the plan. These optimizers can remove a scan
 # without leaving that sign, so they are disabled.
@@ -55,6 +55,10 @@ _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FU
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 _OF_TYPES = re.compile(
     r"(Binder|Conversion|Out of Range) Error: (?!Referenced |.*(GROUP BY clause|Ambiguous|cannot contain|column named))"
+)
+_DOT_AFTER_JSON = (
+    "Not implemented Error: a dot after a jsonb column is not supported if the query also names that column without a "
+    "dot; write COLUMN ->> 'FIELD'"
 )
 
 
@@ -145,13 +149,16 @@ class Execution:
             for schema, tables in {"": self._tables, **self._schemas}.items()
             for name, table in tables.items()
         )
-        origins: Origins = {
+        origins: dict[tuple[str, ...], Origin] = {
             (schema.lower(), name): table.origin
             for schema, tables in self._schemas.items()
             for name, table in tables.items()
             if table.origin
         }
+        origins |= {(name.lower(),): table.origin for name, table in self._tables.items() if table.origin}
         text, reads_json_members = translate(columns, origins)
+        if reads_json_members and self._inferences() and not any(table.uses_json for table in self._tables.values()):
+            raise QueryError(_DOT_AFTER_JSON)
         return self._text_for_views(text) if reads_json_members else text
 
     def _text_for_views(self, text: str) -> str:

@@ -58,6 +58,7 @@ class QueryRun(ScanReport):
 
     `text` has the query, and the definitions of the views and macros that it may use. The DuckDB connection `engine`
     may be used while a table is being opened, but not while a table is being scanned.
+    With `keeps_json`, objects without a schema have the type JSON instead of an inferred STRUCT.
     """
 
     text: str
@@ -66,6 +67,7 @@ class QueryRun(ScanReport):
     limits: Limits
     engine: duckdb.DuckDBPyConnection
     infers_view_types: bool = False
+    keeps_json: bool = False
 
     def __post_init__(self) -> None:
         super().__init__()

@@ -24,13 +24,13 @@ class Scan(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """The key of a captured table, and the types that its columns have in the source database."""
+    """The key of a view or captured table, and the types that captured columns have in their database."""
 
     key: tuple[str, ...] = ()
     types: tuple[tuple[str, SourceType], ...] = ()
 
 
-Origins = Mapping[tuple[str, ...], Origin]  # by schema and table name, in lower case
+Origins = Mapping[tuple[str, ...], Origin]  # by the parts of the table's name, in lower case
 
 
 class Inference(Protocol):

@@ -9,6 +9,7 @@ from typing import Any
 import pyarrow as pa
 
 from moldau.sql.documents.scalars import (
+    DOCUMENT,
     INTEGER_TEXT,
     INTERVAL_TEXT,
     JSON,
@@ -18,7 +19,16 @@ from moldau.sql.documents.scalars import (
     UNKNOWN,
     VARCHAR,
 )
-from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, take_name, widened, with_declared
+from moldau.sql.documents.shapes import (
+    Shape,
+    StructShape,
+    arrow_field,
+    field_values,
+    is_document,
+    take_name,
+    widened,
+    with_declared,
+)
 
 VALUE = "_value"  # the column for values that are not objects
 OTHER = "_other"  # the JSON column for the fields that exceed the column limit
@@ -34,15 +44,25 @@ class InferredColumns:
 
     Fields beyond the limit `columns_max` go into the column `_other`. A field still gets its own column if it appears
     in the query, provided that the query does not mention `_other`.
+
+    A column with objects gets the type DOCUMENT if no schema declares it, and `keeps_json` is true for its name.
     """
 
-    def __init__(self, reserved: Iterable[str], columns_max: int, is_named: Callable[[str], bool]) -> None:
+    def __init__(
+        self,
+        reserved: Iterable[str],
+        columns_max: int,
+        is_named: Callable[[str], bool],
+        keeps_json: Callable[[str], bool],
+    ) -> None:
         self.shapes: dict[str, Shape] = {}
         self.by_field: dict[str, str] = {}
         self.fields: dict[str, str] = {}  # maps each column name to its field name
         self._taken = {"", VALUE, OTHER, *map(str.lower, reserved)}
         self._columns_max = columns_max
         self._is_named = is_named
+        self._keeps_json = keeps_json
+        self._declared: set[str] = set()
 
     def arrow_fields(self) -> list[pa.Field]:
         return [arrow_field(name, shape) for name, shape in self.shapes.items()]
@@ -52,11 +72,13 @@ class InferredColumns:
         if not isinstance(shape, StructShape):
             if shape != UNKNOWN:
                 self.shapes[VALUE] = with_declared(self.shapes.get(VALUE, UNKNOWN), shape)
+                self._declared.add(VALUE)
             return
         self._add(shape.fields)
         for field, declared in shape.fields.items():
             if column := self.by_field.get(field):
                 self.shapes[column] = with_declared(self.shapes[column], declared)
+                self._declared.add(column)
 
     def learn(
         self, values: Sequence[Any], columns: Collection[str], texts: Callable[[], list[Any]]
@@ -73,6 +95,9 @@ class InferredColumns:
             self.shapes[column] = widened(self.shapes[column], content)
         if VALUE in cells and self.shapes[VALUE] in _TEXTS:
             self.shapes[VALUE], cells[VALUE] = VARCHAR, texts()
+        for column in cells.keys() - self._declared - {OTHER}:
+            if is_document(self.shapes[column]) and self._keeps_json(column):
+                self.shapes[column] = DOCUMENT
         return cells
 
     def _cells(self, column: str, values: Sequence[Any], objects: Sequence[Any]) -> list[Any]:

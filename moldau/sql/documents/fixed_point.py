@@ -14,11 +14,13 @@ from typing import Any
 
 import msgspec
 
+from moldau.serialization.schemas.exact_json import ExactNumber
 from moldau.sql.documents.scalars import DIGITS_MAX, DOUBLE, Scalar, fixed_point_type
 from moldau.sql.documents.shapes import ListShape, Shape, StructShape, field_values
 
 # A number with an exponent stays a float, because decimals are never written with one.
 _decode = msgspec.json.Decoder(float_hook=lambda text: float(text) if "e" in text.lower() else Decimal(text)).decode
+_decode_as_written = msgspec.json.Decoder(float_hook=ExactNumber).decode
 
 
 def has_doubles(shape: Shape) -> bool:
@@ -34,6 +36,20 @@ def written_objects(texts: Iterable[str | None]) -> list[dict[str, Any]]:
         with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
             values.append(_decode(text))
     return [value for value in values if type(value) is dict]
+
+
+def with_written_digits(value: Any, text: str | None, field: str) -> Any:
+    """Return a field's value with the digits that the record's `text` has, such as 1.50 for 1.5.
+
+    The value stays as it is if decoding or masking has made it differ from the text.
+    """
+    if value is None or text is None:
+        return value
+    with suppress(msgspec.DecodeError, ValueError, RecursionError):
+        row = _decode_as_written(text)
+        if type(row) is dict and row.get(field) == value:
+            return row[field]
+    return value
 
 
 def with_decimals(shape: Shape, values: Sequence[Any]) -> Shape:

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, FIXED_POINT, MISFIT, Scalar, fixed_points
+from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOCUMENT, DOUBLE, FIXED_POINT, MISFIT, Scalar, fixed_points
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 
@@ -88,7 +88,7 @@ def _kind(kernels: ModuleType, shape: Shape) -> int:
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     if shape.name == FIXED_POINT:
         return int(kernels.FRACTION)
-    kinds = {BIGINT: kernels.INTEGER, DOUBLE: kernels.FRACTION, BOOLEAN: kernels.LITERAL}
+    kinds = {BIGINT: kernels.INTEGER, DOUBLE: kernels.FRACTION, DOCUMENT: kernels.NESTED, BOOLEAN: kernels.LITERAL}
     return int(kernels.TEXT if shape.parse else kinds.get(shape, kernels.NULL))
 
 
@@ -105,9 +105,11 @@ def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], 
     if shape in (BIGINT, BOOLEAN):
         return pa.Array.from_buffers(pa.int64(), len(ends), [validity, pa.py_buffer(numbers)]).cast(shape.arrow)
     characters, text_ends = ValueSpans(data, numbers, ends - numbers).concatenated()
-    if has_escapes:
+    if has_escapes and shape != DOCUMENT:
         kernels.gather(data, numbers, ends, characters, text_ends)
     texts = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(characters), validity)
+    if shape == DOCUMENT:
+        return _documents(texts)
     if shape.parse is not None:
         return shape.parse(texts)
     if shape.name == FIXED_POINT:
@@ -126,6 +128,13 @@ def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:
     if (fields := flat_columns(values, shape.fields, list(shape.fields))) is None:
         raise ValueError("a nested object does not fit the inferred type")
     return pa.StructArray.from_arrays(fields, type=arrow_field("", shape).type)
+
+
+def _documents(texts: pa.Array) -> pa.Array:
+    """Return JSON texts as they are. Raise ValueError if one has an escape that may be half of a surrogate pair."""
+    if pc.match_substring_regex(texts, r"\\u[dD]").true_count:
+        raise ValueError("a document may have invalid Unicode")
+    return texts.cast(pa.string())
 
 
 def _require_doubles(texts: pa.Array) -> None:

@@ -188,6 +188,8 @@ JSON = Scalar(
     caveat="is JSON, because its values differ in type; read text with ->>'$', a field with ->>'NAME', "
     "and cast numbers",
 )
+# Objects and lists as each record has them, in place of a STRUCT that merges the fields of all records.
+DOCUMENT = replace(JSON, name="DOCUMENT", caveat="")
 TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times differ in form; TRY_CAST it to TIMESTAMPTZ")
 NUMBER_TEXT = replace(
     VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to DECIMAL(38, 9)"

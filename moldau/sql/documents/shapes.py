@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from moldau.serialization.schemas.exact_json import ExactNumber
 from moldau.sql.documents.scalars import (
+    DOCUMENT,
     DOUBLE,
     DOUBLE_DIGITS,
     JSON,
@@ -72,7 +73,7 @@ def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
 def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
     """Return the column type `shape`, widened if necessary to hold the values."""
     classes = set(map(type, values)) - {NoneType}
-    if not classes or shape == JSON:
+    if not classes or shape in (JSON, DOCUMENT):
         return shape
     if shape == UNKNOWN and depth < DEPTH_MAX:
         shape = StructShape({}) if classes == {dict} else ListShape(UNKNOWN) if classes == {list} else shape
@@ -93,6 +94,13 @@ def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
     return StructShape(
         {name: widened(shape.fields.get(name, UNKNOWN), field_values(values, name), depth + 1) for name in names}
     )
+
+
+def is_document(shape: Shape) -> bool:
+    """Return whether a shape is neither a scalar of SQL nor a list of scalars."""
+    if isinstance(shape, ListShape):
+        return not isinstance(shape.item, Scalar)
+    return shape == JSON or not isinstance(shape, Scalar)
 
 
 def with_declared(shape: Shape, declared: Shape) -> Shape:
@@ -121,7 +129,7 @@ def arrow_field(name: str, shape: Shape) -> pa.Field:
             return pa.field(
                 name, pa.struct([arrow_field(inner, fields[field]) for field, inner in shape.sql_names.items()])
             )
-        case Scalar() if shape != JSON:
+        case Scalar() if shape not in (JSON, DOCUMENT):
             return pa.field(name, shape.arrow)
     return pa.field(name, pa.string(), metadata=_JSON_MARK)
 

@@ -19,9 +19,9 @@ import pyarrow as pa
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
 from moldau.sql.documents.columns import OTHER, VALUE, InferredColumns
-from moldau.sql.documents.fixed_point import has_doubles, with_decimals, written_objects
+from moldau.sql.documents.fixed_point import has_doubles, with_decimals, with_written_digits, written_objects
 from moldau.sql.documents.flat_json import flat_columns
-from moldau.sql.documents.scalars import UNKNOWN, text_of
+from moldau.sql.documents.scalars import DOCUMENT, UNKNOWN, text_of
 from moldau.sql.documents.shapes import HOW_TO_DECLARE, Shape, arrow_array, caveats, field_values
 from moldau.sql.documents.usage import MOVED_FIELDS, FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
@@ -48,7 +48,7 @@ class DocumentTable:
         self._fixed = fixed
         self._read = read
         self._usage = FieldUsage(run.text)
-        self._columns = InferredColumns(fixed.names, run.limits.columns_max, self._usage.names)
+        self._columns = InferredColumns(fixed.names, run.limits.columns_max, self._usage.names, self._keeps_json)
         # The column types that were last reported to DuckDB. A scan compares against them to detect changes.
         self._bound: dict[str, Shape] = {}
         self._is_searched = False
@@ -111,10 +111,16 @@ class DocumentTable:
         for column, shape in self._bound.items():
             if re.search(r"\W", column) and self._usage.names(column, before='(?<!")'):
                 yield f"write the column {column} of {self._name} in double quotes: {quoted(column)}"
-            if shape == UNKNOWN and self._usage.names(column):
+            if shape == DOCUMENT and self._usage.names(column):
+                yield f"{column} is jsonb: read a member with ->>, and a list with jsonb_array_elements"
+            elif shape == UNKNOWN and self._usage.names(column):
                 yield f"{column} is NULL in all of {self._name}, so it has no type: cast it, as in {column}::DOUBLE"
             elif self._usage.names(column):
                 yield from (f"{self._name}: {warning}" for warning in self._usage.type_warnings(column, shape))
+
+    def _keeps_json(self, column: str) -> bool:
+        """Return whether a column's objects stay JSON. Reading fields with a dot needs their inferred types."""
+        return self._run.keeps_json and not self._usage.reads_only_with_dots(column)
 
     def _learn_sample(self) -> None:
         """Infer the first columns from a sample.
@@ -221,6 +227,10 @@ class DocumentTable:
             self._warn(self._usage.moved_warnings(values))
         for name in inferred:
             self._warn(caveats(name, shapes[name], cells[name]))
+            if shapes[name] == DOCUMENT and name != VALUE:
+                field = self._columns.fields[name]
+                pairs = zip(cells[name], batch.texts(), strict=True)
+                cells[name] = [with_written_digits(value, text, field) for value, text in pairs]
         rows = _table(batch, names, {name: arrow_array(shapes[name], cells[name]) for name in inferred})
         return rows.filter([index not in reasons for index in range(len(values))]) if reasons and names else rows
 

@@ -23,6 +23,7 @@ _BEFORE_ORDERED = (
     r"|order\s+by\b[^;]*|(<|(?<![<>-])>)=?\s*[\w.\"]*)"
 )
 _INSIDE_SUM = r"sum\s*\(([^()]|\([^()]*\))*(\([^()]*)*"
+_DOT = r'["\s]*(\[\d+\]|\))?\.'  # as in `buyer.city`, `(buyer).city` and `lines[1].sku`
 _ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
 
 
@@ -45,6 +46,10 @@ class FieldUsage:
         return name in self._text and bool(
             re.search(rf'{before}(?<!\w){re.escape(name)}(?!\w)"?\s*{after}', self._text)
         )
+
+    def reads_only_with_dots(self, field: str) -> bool:
+        """Return whether the query mentions a field, and each mention is followed by a dot."""
+        return self.names(field) and not self.names(field, after=f"(?!{_DOT})")
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
         """Yield warnings if the inferred type of a field, or of a nested field, may give surprising results."""

@@ -13,7 +13,7 @@ import pyarrow as pa
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
-from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.tables import Origin, Scan, ScannedTable
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import NewestRecords
 from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicReader, checked_batches
@@ -42,8 +42,11 @@ def view_table(
     # A column that is read only with ->> gives text, so such a query is spared the time for rewriting it.
     read_directly = [column for column in used if usage.names(column, after=r'(?!["\s]*->>)')]
     texts = [column for column in used if str(rows.types[column]) == "VARCHAR"]
+    # A mask can give several rows the same key.
+    has_key = reading is Reading.TABLE and mask is None and view.has_row_keys and set(view.key) <= set(view.columns)
     return replace(
         declared,
+        origin=Origin(tuple(view.key)) if has_key else None,
         uses_json=any("JSON" in str(rows.types[column]) for column in read_directly),
         compares_text_times=any(usage.names(column, after=TIME_COMPARISON) for column in texts),
         with_inferred_types=partial(inferred_table, run, rows, declared, used),

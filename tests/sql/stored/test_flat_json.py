@@ -46,6 +46,7 @@ TEXTS = (
 
 def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
     shapes = [shape for shape in vars(scalars).values() if isinstance(shape, scalars.Scalar)]
+    shapes.remove(scalars.DOCUMENT)  # it keeps digits that decoded values lack
     shapes += map(scalars.fixed_point_type, (1, 2, 19, 38))
     shapes += [StructShape({"a": shape}) for shape in shapes]
     accepted = 0
@@ -72,3 +73,11 @@ def test_the_kernel_reads_ordinary_json(is_ascii: bool, ending: str) -> None:
     columns = flat_columns(spans, fields, wanted)
     assert [column.to_pylist()[:2] for column in columns] == [[None, row[name]] for name in wanted]
     assert flat_columns(spans.taken(slice(1)), fields, wanted)[0].to_pylist() == [None]
+
+
+@pytest.mark.parametrize("text", ['{"a": 1.50, "b": "\\"\\u00e9"}', '[{"a":{}}]'])
+def test_the_kernel_keeps_the_text_of_a_document(text: str) -> None:
+    lines = [f'{{"v":{text}}}'.encode(), b'{"v":null}'] * 128
+    spans = from_lists([None] * 256, lines, [0] * 256, range(256)).spans
+    [column] = flat_columns(spans, {"v": scalars.DOCUMENT}, ["v"])
+    assert column.to_pylist()[:2] == [text, None]

@@ -23,7 +23,7 @@ from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.testing import ThreadedBroker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.stored_topics import Topics
+from tests.support.stored_topics import Sent, Topics
 
 pytestmark = pytest.mark.essential
 
@@ -59,10 +59,14 @@ def run(queries):
 @pytest.mark.parametrize(
     ("text", "row"),
     [
-        ("SELECT shopId / 2, \"shopId\", buyer.age / 2, buyer ->> 'Age', user FROM sales", (3, 7, 15, "31", "ann")),
+        ('SELECT shopId / 2, "shopId", buyer.age / 2, user FROM sales', (3, 7, 15, "ann")),
         ("SELECT s.shopid / 2 FROM topic('Sales') s JOIN moldau.public.\"web.json\" USING (day)", (3,)),
-        ("SELECT line.n / 2, lines[1].n, buyer.* FROM sales, unnest(lines) line", (1, 3, 31)),
-        ("SELECT list_transform(lines, lambda x: x.n / 2), [x.n // 2 FOR x IN lines] FROM sales", ([1], [1])),
+        ("SELECT lines[1].n, buyer.* FROM sales", (3, 31)),
+        ("SELECT line.n / 2 FROM unnest([{'n': 3}]) line", (1,)),
+        (
+            "SELECT list_transform(lines, lambda x: x.n / 2), [x.n // 2 FOR x IN lines] FROM (SELECT [{'n': 3}] lines)",
+            ([1], [1]),
+        ),
         ("SELECT arg_max(shopId, day) / 2, round(price + count(*), 1) FROM sales GROUP BY price", (3, 3.3)),
         ("SELECT day, count(*) AS n FROM sales GROUP BY ALL HAVING n > 0 ORDER BY ALL", (date(2026, 5, 4), 1)),
         ("SELECT * EXCLUDE (a) REPLACE (b / 2 AS b) FROM (SELECT 1 a, 5 b)", (2,)),
@@ -92,6 +96,16 @@ def test_an_untranslated_query_over_topics_gets_a_warning(run, text, has_warning
     [
         ("SELECT price FROM sales, pg_namespace", "together with a topic"),
         ("SELECT cot(1)", "the function cot is not supported"),
+        ("SELECT num_nulls(1)", "the function num_nulls is not supported in the postgres dialect$"),
+        ("SELECT json_value(buyer, '$.Age') FROM sales", "JSON_VALUE is not supported.*->>"),
+        ("SELECT json_array(1 RETURNING jsonb)", "use jsonb_build_array"),
+        ("SELECT json_object('{a}', '{b}')", "use jsonb_build_object"),
+        ("SELECT buyer.age FROM sales WHERE buyer ? 'Age'", "write COLUMN ->> 'FIELD'"),
+        ("SELECT unnest(lines) FROM sales", "lines is jsonb.*jsonb_array_elements"),
+        ("SELECT lines[1] FROM (SELECT [{'n': 3}] lines)", "counts from 0"),
+        ("SELECT rank(5) WITHIN GROUP (ORDER BY price) FROM sales", "rank with WITHIN GROUP"),
+        ("SELECT 1 / 0", "division by zero$"),
+        ("SELECT substring('ab' FROM '(?:a/)?([^/]+)')", "ambiguous regular expression"),
         ("SELECT prize FROM sales", 'Did you mean "price"'),
         ("SELECT lower(shopId) FROM sales", r"lower\(int8\).*cast the arguments to \(text\)"),
         ("SELECT 1.5 / (shopId - 7) FROM sales", "^Invalid Input Error: division by zero$"),
@@ -111,6 +125,33 @@ def test_an_untranslated_query_over_topics_gets_a_warning(run, text, has_warning
 def test_errors_name_their_cause(run, text, message):
     with pytest.raises(sql.QueryError, match=message):
         run(text)
+
+
+@pytest.mark.parametrize("table", ['"{}"', "topic('{}')", "latest('{}')"])
+def test_objects_without_a_schema_are_the_records_own_json(run, topics, table):
+    objects = ['{"at": "2026-01-05T10:00:00Z", "price": 1.50}', '{"note": "a\\"b", "price": 20}', "{}"]
+    values = [f'{{"id": {index}, "meta": {text}, "lines": [{text}]}}' for index, text in enumerate(objects)]
+    source = table.format(topics.new([Sent(value.encode(), value.encode()) for value in values]))
+    rows = run(f"SELECT meta::text, meta ? 'price', meta ->> 'price' FROM {source} ORDER BY id").rows()
+    assert rows == list(zip(objects, [True, True, False], ["1.50", "20", None], strict=True))
+    assert run(f"SELECT (lines -> 0)::text FROM {source} ORDER BY id").rows() == [(text,) for text in objects]
+
+
+def test_masks_apply_to_the_members_of_objects(broker, queries):
+    def mask(record):
+        return record._replace(value=record.value and record.value | {"buyer": {"Age": "***"}})
+
+    with sql.Database(Connection.build(broker.bootstrap_servers, "", "", {}), masks=lambda _topic: mask) as database:
+        result = PostgresQueries(database, "ada").query("SELECT buyer::text FROM sales", (), SETTINGS)
+        assert result.rows() == [('{"Age": "***"}',)]
+
+
+@pytest.mark.parametrize("value", ["{'a': 'x'}", "map(['a'], ['x'])"])
+def test_operators_take_a_struct_or_map_as_jsonb(run, value):
+    columns = """s::text, (s || '{"b": 1}')::text, (s - 'a')::text, s['a']::text, s = '{}'"""
+    assert run(f"SELECT {columns} FROM (SELECT {value} s)").rows() == [
+        ('{"a": "x"}', '{"a": "x", "b": 1}', "{}", '"x"', False)
+    ]
 
 
 def test_a_translation_is_cached_until_a_column_changes_its_type(run, topics):
@@ -149,16 +190,18 @@ def test_conditions_reach_the_scan(run, condition, parameters):
 
 
 @pytest.mark.slow
-def test_members_of_a_views_json_are_compared_by_value(run, topics, tmp_path):
+def test_a_view_has_its_key_and_json_members_that_are_compared_by_value(run, topics, tmp_path):
     topics.new([{"id": number, "info": {"size": number, "city": "Brno"}} for number in (9, 10)], name="raw_shops")
     app = App("shops")
     app.sql("CREATE TABLE raw_shops (id INT, info JSON)")
     app.sql("CREATE MATERIALIZED VIEW shops AS SELECT * FROM raw_shops")
+    app.sql("CREATE MATERIALIZED VIEW counts AS SELECT id, count(*) AS n FROM raw_shops GROUP BY id")
     connection = Connection.build(topics.bootstrap, "", "", {"state.dir": str(tmp_path)})
     StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
     text = "SELECT id / 2, info.city::text FROM latest('shops') WHERE info.city = 'Brno' ORDER BY info.size"
     assert run(text).rows() == [(4, "Brno"), (5, "Brno")]
     assert run("SELECT sum(info.size), count(*) FROM shops WHERE info.size > 9").rows() == [(10, 1)]
+    assert run("SELECT id, n FROM counts GROUP BY id ORDER BY id").rows() == [(9, 1), (10, 1)]
 
 
 def test_parameters_keep_their_values(run):
@@ -189,6 +232,7 @@ def test_sessions_of_both_dialects_share_a_process(queries):
         [(3,)],
         [(3.5,)],
     ]
+    assert queries.query("SELECT buyer FROM sales", (), DEFAULTS).rows() == [({"Age": 31},)]
 
 
 @pytest.mark.slow
