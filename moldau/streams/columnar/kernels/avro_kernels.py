@@ -10,7 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, scanner, stack_numbers, word_at
+from moldau.streams.columnar.kernels.jit import byte_at, copy_bytes, rarely, scanner, stack_numbers, word_at
+from moldau.streams.columnar.kernels.utf8 import second_byte_range
 from moldau.streams.columnar.projections.avro_plan import MAX_DEPTH, AvroOp
 
 _HIGH_BITS = np.uint64(0x8080_8080_8080_8080)
@@ -72,11 +73,10 @@ def is_utf8(data: Any, at: int, end: int) -> bool:
         at += 1
         if first < 0x80:
             continue
-        more = 1 if first < 0xE0 else 2 if first < 0xF0 else 3
+        more = 1 + (first >= 0xE0) + (first >= 0xF0)
         if first < 0xC2 or first > 0xF4 or more > end - at:
             return False
-        least = 0xA0 if first == 0xE0 else 0x90 if first == 0xF0 else 0x80
-        most = 0x9F if first == 0xED else 0x8F if first == 0xF4 else 0xBF
+        least, most = second_byte_range(first)
         for _ in range(more):
             if not least <= data[at] <= most:
                 return False
@@ -101,8 +101,72 @@ def _is_uuid(data: Any, at: int, end: int) -> bool:
 
 
 @scanner
+def _integer(data: Any, at: int, end: int, op: Any, least: Any, most: Any, divisor: Any) -> Any:
+    """Run INTEGER or INTEGER_AS_REAL. Return the number and the next position, which is -1 if the value is invalid."""
+    number, at = _long(data, at, end)
+    if at < 0 or not least <= number <= most:
+        return 0, -1
+    if op == AvroOp.INTEGER_AS_REAL.value:
+        number = np.float64(number).view(np.int64)
+    elif divisor != 1:
+        number = number // divisor if divisor > 0 else number * -divisor
+    return number, at
+
+
+@scanner
+def _string(data: Any, at: int, end: int, op: Any, shortest: Any, longest: Any) -> Any:
+    """Run TEXT, UUID or BYTES. Return the start, the length and the next position, which is -1 if they are invalid."""
+    length, start = _long(data, at, end)
+    if start < 0 or not 0 <= length <= end - start:
+        return 0, 0, -1
+    at = start + length
+    if op == AvroOp.TEXT.value:
+        is_valid = is_utf8(data, start, at)
+    elif op == AvroOp.UUID.value:
+        is_valid = _is_uuid(data, start, at)
+    else:
+        is_valid = shortest <= length <= longest
+    if not is_valid:
+        return 0, 0, -1
+    return start, length, at
+
+
+@scanner
+def _real(data: Any, at: int, end: int, size: Any) -> Any:
+    """Read a float of `size` bytes. Return its bits as a double, and the next position, or -1 if it is too short."""
+    if size > end - at:
+        return 0, -1
+    bits = little_endian(data, at, at + size)
+    if size == 4:
+        bits = np.float64(np.uint32(bits).view(np.float32)).view(np.int64)
+    return bits, at + size
+
+
+@scanner
+def _next_item(data: Any, at: int, end: int, left: Any, depth: Any, items: Any) -> Any:
+    """Advance to the next item of the array or map at `depth`. `items` is the number of items that are still allowed.
+
+    Return whether there is an item, the new value of `items`, and the next position, which is -1 for an invalid block.
+    """
+    if left[depth] == 0:
+        count, at = _long(data, at, end)
+        if at >= 0 and count < 0:  # A negative count is followed by the block's size.
+            count = -count
+            _, at = _long(data, at, end)
+        if at < 0 or not 0 <= count <= items:
+            return False, items, -1
+        left[depth] = count
+        items = items - count
+    if left[depth] == 0:
+        return False, items, at
+    left[depth] -= 1
+    return True, items, at
+
+
+@scanner
 def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any, lengths: Any, present: Any) -> int:
     """Decode Avro values into zeroed `Cells`. Return the number of values before the first that may be invalid."""
+    # This is one loop with a branch for each operation. Folding the checks into fewer branches made it slower.
     left = stack_numbers(MAX_DEPTH)  # items in the current block of each open array or map
     for depth in range(MAX_DEPTH):
         left[depth] = 0
@@ -124,39 +188,18 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
             if op == AvroOp.END.value:
                 break
             if op == AvroOp.INTEGER.value or op == AvroOp.INTEGER_AS_REAL.value:
-                number, at = _long(data, at, end)
-                if at < 0 or not a <= number <= b:
-                    return record
-                if op == AvroOp.INTEGER_AS_REAL.value:
-                    number = np.float64(number).view(np.int64)
-                elif c != 1:
-                    number = number // c if c > 0 else number * -c
+                number, at = _integer(data, at, end, op, a, b, c)
             elif op == AvroOp.TEXT.value or op == AvroOp.UUID.value or op == AvroOp.BYTES.value:
-                length, at = _long(data, at, end)
-                if at < 0 or not 0 <= length <= end - at:
-                    return record
-                number = at
-                at = at + length
-                if op == AvroOp.TEXT.value:
-                    is_valid = is_utf8(data, number, at)
-                else:
-                    is_valid = _is_uuid(data, number, at) if op == AvroOp.UUID.value else a <= length <= b
-                if not is_valid:
-                    return record
+                number, length, at = _string(data, at, end, op, a, b)
             elif op == AvroOp.JUMP.value:
                 step = a
             elif op == AvroOp.BRANCH.value:
                 number, at = _long(data, at, end)
-                if at < 0 or not 0 <= number < a:
+                if not 0 <= number < a:
                     return record
                 step += number
             elif op == AvroOp.REAL.value:
-                if a > end - at:
-                    return record
-                number = little_endian(data, at, at + a)
-                if a == 4:
-                    number = np.float64(np.uint32(number).view(np.float32)).view(np.int64)
-                at += a
+                number, at = _real(data, at, end, a)
             elif op == AvroOp.BOOLEAN.value:
                 if at == end or data[at] > 1:
                     return record
@@ -169,19 +212,8 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
                 length = a
                 at = at + a
             elif op == AvroOp.ITEM.value:
-                if left[a] == 0:
-                    number, at = _long(data, at, end)
-                    if at >= 0 and number < 0:  # A negative count is followed by the block's size.
-                        number = -number
-                        _, at = _long(data, at, end)
-                    if at < 0 or not 0 <= number <= items:
-                        return record
-                    left[a] = number
-                    items = items - number
-                if left[a] == 0:
-                    step = b
-                else:
-                    left[a] -= 1
+                has_item, items, at = _next_item(data, at, end, left, a, items)
+                step = step if has_item else b
             elif op == AvroOp.DECIMAL.value:
                 start = numbers[column, record]
                 is_valid, number = twos_complement(data, start, start + lengths[column, record])
@@ -192,6 +224,8 @@ def project(data: Any, begins: Any, sizes: Any, instructions: Any, numbers: Any,
                 number = a
                 length = b
             elif op != AvroOp.NULL.value:
+                return record
+            if rarely(at < 0):
                 return record
             if column >= 0:
                 numbers[column, record] = number

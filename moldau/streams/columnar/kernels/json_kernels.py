@@ -27,6 +27,7 @@ from moldau.streams.columnar.kernels.jit import (
     stack_numbers,
     word_at,
 )
+from moldau.streams.columnar.kernels.utf8 import second_byte_range
 
 # Codes for the declared type of a field and the actual type of a JSON value.
 TEXT = 1
@@ -121,8 +122,7 @@ def _character_size(data: Any, at: int) -> int:
     if not 0xC2 <= lead <= 0xF4:
         return 0
     size = 2 + (lead >= 0xE0) + (lead >= 0xF0)
-    low = 0xA0 if lead == 0xE0 else 0x90 if lead == 0xF0 else 0x80  # rejects overlong forms
-    high = 0x9F if lead == 0xED else 0x8F if lead == 0xF4 else 0xBF  # rejects surrogates and values above U+10FFFF
+    low, high = second_byte_range(lead)
     for index in range(1, size):
         if not low <= byte_at(data, at + index) <= high:
             return 0
@@ -563,6 +563,7 @@ def project(
     Return a bit mask of the columns that contain escapes. If a record may be invalid or repeats a field, return
     `~record`, which is negative.
     """
+    # This stays one function: its steps share most variables, and a split-off step lengthened compilation by a tenth.
     escaped = 0
     layout = stack_numbers(_LAYOUT_SIZE)
     known = np.int64(0)

@@ -33,6 +33,35 @@ def _raw_value(data: Any, at: int, end: int, wire_type: Any) -> Any:
 
 
 @scanner
+def _find_rule(rules: Any, first: Any, rule: Any, tag: Any) -> Any:
+    """Return a message's first rule whose tag is at least `tag`. `rule` is the rule that was found last."""
+    if rules[rule, 0] > tag:  # Fields are usually written in the order of their tags.
+        rule = first
+    while rules[rule, 0] < tag:
+        rule += 1
+    return rule
+
+
+@scanner
+def _checked(data: Any, check: Any, a: Any, b: Any, number: Any, at: int) -> Any:
+    """Apply a rule's check to a result of `_raw_value`. Return whether the value is valid, and the number to store."""
+    is_valid = True
+    if check == Check.RANGE.value:
+        is_valid = a <= number <= b
+    elif check == Check.TEXT.value:
+        is_valid = is_utf8(data, number, at)
+    elif check == Check.PACKED.value:
+        while 0 <= number < at:
+            _, number = _raw_value(data, number, at, a)
+        is_valid = number == at
+    elif check == Check.DIGITS.value:
+        is_valid, number = twos_complement(data, number, at)
+    elif check == Check.GIVE_UP.value:
+        is_valid = False
+    return is_valid, number
+
+
+@scanner
 def project(data: Any, begins: Any, sizes: Any, rules: Any, numbers: Any, lengths: Any, present: Any) -> int:
     """Store the fields of messages in zeroed `Cells`. Return the number of messages before the first unusual one."""
     outer = stack_numbers(_STACK_SIZE)  # for each enclosing message: its end, its first rule and its current rule
@@ -53,36 +82,21 @@ def project(data: Any, begins: Any, sizes: Any, rules: Any, numbers: Any, length
             number, at = _raw_value(data, at, end, tag & 7)
             if at < 0:
                 return record
-            if rules[rule, 0] > tag:  # Fields are usually written in the order of their tags.
-                rule = first
-            while rules[rule, 0] < tag:
-                rule += 1
+            rule = _find_rule(rules, first, rule, tag)
             if rules[rule, 0] != tag:
                 continue
             check = rules[rule, 1]
             slot = rules[rule, 2]
             a = rules[rule, 3]
             b = rules[rule, 4]
-            is_valid = True
-            if check == Check.RANGE.value:
-                is_valid = a <= number <= b
-            elif check == Check.TEXT.value:
-                is_valid = is_utf8(data, number, at)
-            elif check == Check.MESSAGE.value:
+            is_valid, number = _checked(data, check, a, b, number, at)
+            if check == Check.MESSAGE.value:
                 outer[depth] = end
                 outer[depth + 1] = first
                 outer[depth + 2] = rule
                 depth += 3
                 at, end = number, at
                 first = rule = a
-            elif check == Check.PACKED.value:
-                while 0 <= number < at:
-                    _, number = _raw_value(data, number, at, a)
-                is_valid = number == at
-            elif check == Check.DIGITS.value:
-                is_valid, number = twos_complement(data, number, at)
-            elif check == Check.GIVE_UP.value:
-                is_valid = False
             # A field that occurs again replaces or extends the first. The library has the rules for that.
             if not is_valid or (slot >= 0 and present[slot, record]):
                 return record
