@@ -22,8 +22,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
-from moldau.serialization.changes.time_types import DAY_NS, INFINITE_DAYS, INFINITE_TIMESTAMPS
-from moldau.serialization.changes.time_types import TIME_UNITS as TIME_UNITS
+from moldau.serialization.changes.time_types import DAY_NS, INFINITE_DAYS, INFINITE_TIMESTAMPS, TIME_UNITS
 from moldau.serialization.schemas.values import EPOCH, decimal_of
 from moldau.serialization.structs import shapes
 

@@ -8,8 +8,9 @@ from functools import lru_cache, partial
 from typing import Any
 
 from moldau.serialization.changes.column_types import ColumnType, from_connect_json
-from moldau.serialization.changes.column_values import TIME_UNITS, decimal, temporal
+from moldau.serialization.changes.column_values import decimal, temporal
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
+from moldau.serialization.changes.time_types import TIME_UNITS
 from moldau.serialization.schemas import exact_json
 
 Restore = Callable[[Any], Any]

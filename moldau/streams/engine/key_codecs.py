@@ -19,8 +19,9 @@ import numpy as np
 
 from moldau.core.base.decoding import described
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
-from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
+from moldau.serialization.changes.column_values import dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload, msgpack_payload
+from moldau.serialization.changes.time_types import TIME_UNITS
 from moldau.serialization.schemas.limits import MAX_DECIMAL_DIGITS
 from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.serde import key_of

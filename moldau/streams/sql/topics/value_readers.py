@@ -21,8 +21,9 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes import cell_rules as rules
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
-from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
+from moldau.serialization.changes.column_values import dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.changes.time_types import TIME_UNITS
 from moldau.serialization.schemas.values import EPOCH
 from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.columnar.serde import named_floats
