@@ -22,7 +22,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.serialization.masking import FieldMask, TopicMask
 from moldau.serialization.registry_client import registry_client
 from moldau.sql.service.record_masks import record_mask
-from tests.connect.cdc.mysql.rig import settings_for
+from tests.connect.cdc.mysql.mysql_capture import settings_for
 from tests.connect.conftest import registry, registry_api  # noqa: F401
 from tests.interop.conftest import apache_kafka  # noqa: F401
 from tests.sql.captured.shop import LARGE_TEXT, LIMITS, SNAPSHOT
