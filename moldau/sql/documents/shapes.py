@@ -76,7 +76,10 @@ def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
     if not classes or shape in (JSON, DOCUMENT):
         return shape
     if shape == UNKNOWN and depth < DEPTH_MAX:
-        shape = StructShape({}) if classes == {dict} else ListShape(UNKNOWN) if classes == {list} else shape
+        if classes == {dict}:
+            shape = StructShape({})
+        elif classes == {list}:
+            shape = ListShape(UNKNOWN)
     if isinstance(shape, Scalar):
         return widened_scalar(shape, values)
     if classes != {list if isinstance(shape, ListShape) else dict}:

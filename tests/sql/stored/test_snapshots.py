@@ -172,7 +172,9 @@ def test_an_idle_transaction_is_checked_with_its_coordinator(
 )
 def test_a_tail_trusts_only_transactions_that_write_again(log: str, outcome) -> None:
     tail = tail_of(log)
-    state = "torn" if tail.may_be_torn else "whole" if tail.is_decided else "undecided"
+    state = "whole" if tail.is_decided else "undecided"
+    if tail.may_be_torn:
+        state = "torn"
     assert (tail.end, tail.skipped, state) == outcome
 
 

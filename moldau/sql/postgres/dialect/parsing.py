@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from textwrap import shorten
 from typing import Any, ClassVar
 
@@ -125,43 +126,69 @@ def _adapted(tokens: list[Token]) -> list[Token]:
 
 def _replacement(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]]:
     """Return how many of the first tokens are replaced, and their replacement."""
+    for replace in (_typed_literal, _operator, _call):
+        if replacement := replace(tokens, words):
+            return replacement
+    return 1, tokens[:1]
+
+
+def _typed_literal(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]] | None:
+    """Replace a string that follows the name of its type, such as `date '2026-05-04'`, with a cast in parentheses."""
     first = tokens[0]
-
-    def token(kind: TokenType, text: str) -> Token:
-        return Token(kind, text, first.line, first.col, first.start, first.end)
-
-    def enclosed(inner: list[Token]) -> list[Token]:
-        return [token(TokenType.L_PAREN, "("), *inner, token(TokenType.R_PAREN, ")")]
-
     match words:
-        case [_, ".", *_] if first.text.lower() == "pg_catalog":
-            return 2, []
         case ["INTERVAL", "'", following, *_] if following.removesuffix("S") not in _INTERVAL_FIELDS:
-            return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
+            return 2, _enclosed([tokens[1], _token_at(first, TokenType.DCOLON, "::"), first], first)
         case [_, "'", *_] if first.token_type in _Parser.TYPE_TOKENS and words[0] not in ("INTERVAL", "NULL", "RANGE"):
-            return 2, enclosed([tokens[1], token(TokenType.DCOLON, "::"), first])
+            return 2, _enclosed([tokens[1], _token_at(first, TokenType.DCOLON, "::"), first], first)
         case [_, "WITH" | "WITHOUT", "TIME", "ZONE", "'", *_]:
-            return 5, enclosed(tokens[:5])
+            return 5, _enclosed(tokens[:5], first)
+    return None
+
+
+def _operator(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]] | None:
+    """Replace an operator or a slice that sqlglot does not read as PostgreSQL or DuckDB does."""
+    first = tokens[0]
+    token = partial(_token_at, first)
+    match words:
         case ["[", ":", *_]:
             return 1, [first, token(TokenType.NUMBER, "1")]
         # sqlglot would give ~~ the precedence of LIKE, and would negate the whole of `!~ ANY`.
         case ["!", "~" | "~*" | "~~" | "~~*" as symbol, *_]:
-            return 2, [token(TokenType.OPERATOR, "OPERATOR"), *enclosed([token(TokenType.VAR, f"!{symbol}")])]
+            return 2, [token(TokenType.OPERATOR, "OPERATOR"), *_enclosed([token(TokenType.VAR, f"!{symbol}")], first)]
         case ["~~" | "~~*", *_]:
-            return 1, [token(TokenType.OPERATOR, "OPERATOR"), *enclosed([first])]
+            return 1, [token(TokenType.OPERATOR, "OPERATOR"), *_enclosed([first], first)]
+        case ["/", "/", *_]:
+            return 2, [token(TokenType.DIV, "//")]
+        case ["*", "*", *_]:
+            return 2, [token(TokenType.CARET, "^")]
+    return None
+
+
+def _call(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]] | None:
+    """Replace or reject the name of a function, or the start of a lambda, that sqlglot would misread."""
+    first = tokens[0]
+    token = partial(_token_at, first)
+    match words:
+        case [_, ".", *_] if first.text.lower() == "pg_catalog":
+            return 2, []
         case ['"', "(", *_] if first.text == "position":  # sqlglot would swap the arguments
             raise unsupported('"position" as an ordinary function', "use strpos")
         case [name, "(", *_] if name in JSON_SYNTAX:  # sqlglot would report their clauses as syntax errors
             raise unsupported(name, JSON_SYNTAX[name])
         case ["UNNEST", "(", *_]:
             return 1, [token(TokenType.VAR, "unnest")]
-        case ["/", "/", *_]:
-            return 2, [token(TokenType.DIV, "//")]
-        case ["*", "*", *_]:
-            return 2, [token(TokenType.CARET, "^")]
         # A lambda of DuckDB becomes a named argument, whose name lists the variables.
         case ["LAMBDA", _, ":", *_] | ["LAMBDA", _, ",", _, ":", *_]:
             end = words.index(":")
             names = " ".join(variable.text.lower() for variable in tokens[1:end:2])
             return end + 1, [token(TokenType.VAR, LAMBDA + names), token(TokenType.FARROW, "=>")]
-    return 1, [first]
+    return None
+
+
+def _token_at(place: Token, kind: TokenType, text: str) -> Token:
+    """Return a new token at the position of `place`, so that a syntax error points to the user's text."""
+    return Token(kind, text, place.line, place.col, place.start, place.end)
+
+
+def _enclosed(inner: list[Token], place: Token) -> list[Token]:
+    return [_token_at(place, TokenType.L_PAREN, "("), *inner, _token_at(place, TokenType.R_PAREN, ")")]
