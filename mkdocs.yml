@@ -59,7 +59,10 @@ nav:
           - changelog.md
   - Develop:
       - develop/clients.md
+      - develop/producers.md
+      - develop/consumers.md
       - develop/client-problems.md
+      - develop/errors.md
       - develop/web.md
       - develop/platform.md
       - develop/cli.md
@@ -151,12 +154,14 @@ nav:
       - operate/deployment.md
       - operate/sizing.md
       - operate/cluster.md
+      - operate/listeners.md
       - operate/balancing.md
       - operate/tiered-storage.md
       - operate/operations.md
       - operate/health.md
       - operate/logging.md
       - operate/tracing.md
+      - operate/troubleshooting.md
       - operate/failures.md
       - operate/backup.md
       - operate/disasters.md

@@ -13,7 +13,8 @@ class ControllerConfig:
         "broker.session.timeout.ms",
         9000,
         at_least=1,
-        doc="A broker that sends no heartbeat for this long is fenced: its partitions get other leaders.",
+        doc="A broker that sends no heartbeat for this long is fenced: its partitions get other leaders. "
+        "A broker that hangs loses its leaderships earlier, after moldau.broker.silence.max.ms.",
     )
     silence_max_ms: int = int32_option(
         "moldau.broker.silence.max.ms",
