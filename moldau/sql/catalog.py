@@ -15,6 +15,7 @@ from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.discovery import internal_by_name
+from moldau.client.views.captured_tables import by_sql_name, read_tables
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import ScannedTable, quoted
@@ -55,12 +56,30 @@ class Catalog:
                 return open_table(run)
         return self._open_topic(run, self._topic(name, run.text, run.topic_names()))
 
+    def captured_names(self, topics: list[str]) -> dict[str, str]:
+        """Return the quoted SQL name of each captured table among `topics`, by its topic and by its unquoted names."""
+        with BrokerPool(self._connection) as brokers:
+            tables = by_sql_name(read_tables(brokers, topics).values())
+        names = {}
+        for (schema, name), table in tables.items():
+            spellings = {table.table, f"{schema}.{name}"}.difference(topics)
+            for spelling in (table.topic, *spellings):
+                names[spelling] = f"{quoted(schema)}.{quoted(name)}"
+        return names
+
+    def _similar_table(self, name: str, topics: list[str]) -> str | None:
+        """Return the quoted name of the most similar table. A captured table replaces its topic of change events."""
+        names = {table: quoted(table) for table in [*topics, *self.tables]}
+        names |= self.captured_names(topics)
+        similar = difflib.get_close_matches(name, names, 1)
+        return names[similar[0]] if similar else None
+
     def _topic(self, name: str, text: str, topics: list[str]) -> str:
         """Return the topic that a table name means, ignoring case. Raise QueryError if unknown or ambiguous."""
         spellings = [topic for topic in topics if topic.lower() == name.lower()]
         if not spellings:
-            similar = difflib.get_close_matches(name, [*topics, *self.tables], 1)
-            advice = f"Did you mean {quoted(similar[0])}?" if similar else "SHOW TABLES lists the tables."
+            similar = self._similar_table(name, topics)
+            advice = f"Did you mean {similar}?" if similar else "SHOW TABLES lists the tables."
             raise QueryError(f"topic {name} does not exist, or you may not see it. {advice}")
         if len(spellings) == 1:
             return spellings[0]

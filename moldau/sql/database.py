@@ -303,7 +303,7 @@ class Database:
             # Reading a result's Arrow stream can raise OSError or ArrowException.
             except (duckdb.Error, OSError, pa.ArrowException) as error:
                 run.check()
-                raise query_error(error, text) from None
+                raise query_error(error, text, self._catalog) from None
             finally:
                 ended.set()
                 watcher.join()

@@ -53,6 +53,7 @@ _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|I
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
 # Matches the errors that may go away once more fields or wider types have been inferred.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
+_OF_TRANSLATED_TYPES = re.compile(r"Conversion Error: |Not implemented Error: .*\bjsonb\b")
 _OF_TYPES = re.compile(
     r"(Binder|Conversion|Out of Range) Error: (?!Referenced |.*(GROUP BY clause|Ambiguous|cannot contain|column named))"
 )
@@ -156,7 +157,12 @@ class Execution:
             if table.origin
         }
         origins |= {(name.lower(),): table.origin for name, table in self._tables.items() if table.origin}
-        text, reads_json_members = translate(columns, origins)
+        try:
+            text, reads_json_members = translate(columns, origins)
+        except QueryError as error:
+            if _OF_TRANSLATED_TYPES.match(str(error)) and self._search():
+                raise ColumnsChanged from None
+            raise
         if reads_json_members and self._inferences() and not any(table.uses_json for table in self._tables.values()):
             raise QueryError(_DOT_AFTER_JSON)
         return self._text_for_views(text) if reads_json_members else text
@@ -254,9 +260,14 @@ def own_tables(engine: duckdb.DuckDBPyConnection) -> list[str]:
     return [name for (name,) in engine.execute("SHOW TABLES").fetchall()]
 
 
-def query_error(error: Exception, text: str) -> QueryError:
-    """Return DuckDB's error, with advice if a topic's name seems to lack its quotes."""
+def query_error(error: Exception, text: str, catalog: Catalog) -> QueryError:
+    """Return DuckDB's error, with advice if the name of a topic or a captured table seems to be written wrongly."""
     name = _UNQUOTED_NAME.search(text)
-    if name and (isinstance(error, duckdb.ParserException) or name[1] in str(error).partition("\n")[0]):
+    if not name:
+        return QueryError(str(error))
+    is_named = name[1] in str(error).partition("\n")[0]
+    if is_named and (table := catalog.captured_names(catalog.topics()).get(name[1])):
+        return QueryError(f"{error}\nDid you mean {table}?")
+    if is_named or isinstance(error, duckdb.ParserException):
         return QueryError(f"{error}\nIf {name[1]} is a topic, write it in double quotes: {quoted(name[1])}")
     return QueryError(str(error))

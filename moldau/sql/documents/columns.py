@@ -20,6 +20,7 @@ from moldau.sql.documents.scalars import (
     VARCHAR,
 )
 from moldau.sql.documents.shapes import (
+    ListShape,
     Shape,
     StructShape,
     arrow_field,
@@ -46,6 +47,7 @@ class InferredColumns:
     in the query, provided that the query does not mention `_other`.
 
     A column with objects gets the type DOCUMENT if no schema declares it, and `keeps_json` is true for its name.
+    Such a column is also shown as DOCUMENT while its lists have no elements, but an element can still change its type.
     """
 
     def __init__(
@@ -65,7 +67,14 @@ class InferredColumns:
         self._declared: set[str] = set()
 
     def arrow_fields(self) -> list[pa.Field]:
-        return [arrow_field(name, shape) for name, shape in self.shapes.items()]
+        return [arrow_field(name, self.shown_shape(name)) for name in self.shapes]
+
+    def shown_shape(self, column: str) -> Shape:
+        """Return the type that a column has in the query."""
+        shape = self.shapes[column]
+        if shape == ListShape(UNKNOWN) and column not in self._declared and self._keeps_json(column):
+            return DOCUMENT
+        return shape
 
     def declare(self, shape: Shape) -> None:
         """Add the columns and types that a schema declares."""

@@ -111,7 +111,7 @@ class DocumentTable:
         for column, shape in self._bound.items():
             if re.search(r"\W", column) and self._usage.names(column, before='(?<!")'):
                 yield f"write the column {column} of {self._name} in double quotes: {quoted(column)}"
-            if shape == DOCUMENT and self._usage.names(column):
+            if self._columns.shown_shape(column) == DOCUMENT and self._usage.names(column):
                 yield f"{column} is jsonb: read a member with ->>, and a list with jsonb_array_elements"
             elif shape == UNKNOWN and self._usage.names(column):
                 yield f"{column} is NULL in all of {self._name}, so it has no type: cast it, as in {column}::DOUBLE"
@@ -231,7 +231,8 @@ class DocumentTable:
                 field = self._columns.fields[name]
                 pairs = zip(cells[name], batch.texts(), strict=True)
                 cells[name] = [with_written_digits(value, text, field) for value, text in pairs]
-        rows = _table(batch, names, {name: arrow_array(shapes[name], cells[name]) for name in inferred})
+        arrays = {name: arrow_array(self._columns.shown_shape(name), cells[name]) for name in inferred}
+        rows = _table(batch, names, arrays)
         return rows.filter([index not in reasons for index in range(len(values))]) if reasons and names else rows
 
     def _decoded(self, batch: DocumentBatch) -> Sequence[Any]:

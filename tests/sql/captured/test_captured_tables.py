@@ -347,6 +347,8 @@ def test_writing_suffices_to_declare_and_readers_need_the_rights_of_the_topic(sh
         assert bob.captured_tables() == {}
         with pytest.raises(sql.QueryError, match="does not exist"):
             shop.rows(reader=bob)
+        with pytest.raises(sql.QueryError, match="SHOW TABLES lists"):
+            bob.query("FROM t")
         team.allow(f"write on topic {shop.topic}", "all on transactional-id '*'", "all on topic prefixed connect")
         shop.rig.connection = team.bob
         shop.capture("ALTER TABLE t RENAME item TO title")
