@@ -32,7 +32,7 @@ from moldau.sql.postgres.dialect.names import KEYWORD_FUNCTIONS, trim_function
 from moldau.sql.postgres.dialect.overloads import choose
 from moldau.sql.postgres.dialect.parsing import LAMBDA, excerpt, require_only
 from moldau.sql.postgres.dialect.predicates import as_json, comparable, one_of, operation, repeatable, unified
-from moldau.sql.postgres.dialect.rules.rejected import REJECTED
+from moldau.sql.postgres.dialect.rules.rejected import REJECTED, advice_for
 from moldau.sql.postgres.dialect.scopes import Scope
 from moldau.sql.postgres.dialect.source_types import group_key, has_sort_key, sort_key
 from moldau.sql.postgres.dialect.table import RULES, VOLATILE, Call
@@ -88,7 +88,7 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
 def has_rule(call: Call) -> bool:
     """Return whether the table decides about a call, or else DuckDB does. Reject a function that is not verified."""
     if call.name in REJECTED and call.name not in RULES:
-        raise unsupported(f"the function {call.name}")
+        raise unsupported(f"the function {call.name}", advice_for(call.name))
     types = [argument.type for argument in call.arguments]
     if call.name in ("round", "trunc") and len(types) == 2 and types[0] in (FLOAT4, FLOAT8):
         return False  # PostgreSQL lacks this signature, but a topic's numbers are often inferred as floats

@@ -12,6 +12,7 @@ from moldau.sql.postgres.dialect.model import (
     NUMERIC,
     STRINGS,
     TEXT,
+    TYPES,
     UNKNOWN,
     Type,
     Value,
@@ -20,7 +21,7 @@ from moldau.sql.postgres.dialect.model import (
     numeric,
     typed,
 )
-from moldau.sql.postgres.dialect.overloads import choose, common_type, is_operator
+from moldau.sql.postgres.dialect.overloads import choose, common_type, fits, is_operator, rules_for
 from moldau.sql.postgres.dialect.source_types import RANGE_BOUNDS, cast_to_text, printed, reject_opaque
 from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Context, Rule
 
@@ -95,7 +96,7 @@ class QueryContext(Context):
             return self.cast(cast_to_text(value), target)
         convert = CASTS.get((_cast_name(source), _cast_name(target)))
         if convert is None and "native" not in (source.name, target.name):
-            raise unsupported(f"a cast from {source.name} to {target.name}")
+            raise unsupported(f"a cast from {source.name} to {target.name}", _conversion_advice(source, target.name))
         if convert is None and source.name == "native":
             return self._from_native(value, target)
         try:
@@ -180,15 +181,64 @@ def _cast_name(kind: Type) -> str:
 
 
 def _no_match(call: Call) -> str:
-    types = ", ".join(argument.type.name for argument in call.arguments)
-    message = f"No function or operator {call.name}({types}) is supported in the postgres dialect"
-    if is_operator(call.name) or call.name not in RULES:
-        return f"{message}; check the types, and add a cast"
+    types = [argument.type for argument in call.arguments]
+    signature = f"{call.name}({', '.join(kind.name for kind in types)})"
+    return f"No function or operator {signature} is supported in the postgres dialect; {_call_advice(call.name, types)}"
+
+
+def _call_advice(name: str, types: Sequence[Type]) -> str:
+    """Return how to repair a call that matches no rule. A cast is advised only if the dialect has that cast."""
+    if name not in RULES:
+        return "check the types, and add a cast"
     # No cast gives a range, so such a signature would be useless advice.
-    rules = [rule for rule in RULES[call.name] if RANGE_BOUNDS.keys().isdisjoint(rule.parameters)]
+    rules = [rule for rule in RULES[name] if RANGE_BOUNDS.keys().isdisjoint(rule.parameters)]
     if not rules:
-        return f"{message}; it needs a range column of a captured table"
+        return "it needs a range column of a captured table"
     if not any(rule.parameters for rule in rules):
-        return f"{message}; it takes no arguments"
-    signatures = " or ".join(f"({', '.join(rule.parameters)})" for rule in rules)
-    return f"{message}; cast the arguments to {signatures}"
+        return "it takes no arguments"
+    candidates = rules_for(name, len(types))
+    if castable := [rule for rule in candidates if all(map(_can_cast, types, rule.parameters))]:
+        if is_operator(name):
+            return "check the types, and add a cast"
+        return f"cast the arguments to {_signatures(castable, types)}"
+    for rule in sorted(candidates, key=lambda rule: "jsonb" not in rule.parameters):
+        pairs = zip(types, rule.parameters, strict=True)
+        advice = [_conversion_advice(kind, parameter) for kind, parameter in pairs if not _can_cast(kind, parameter)]
+        if all(advice):
+            return advice[0]
+    if is_operator(name):
+        return "check the types"
+    return "it takes " + " or ".join(f"({', '.join(rule.parameters)})" for rule in rules)
+
+
+def _signatures(rules: Sequence[Rule], types: Sequence[Type]) -> str:
+    """Return the parameters of rules as text. An argument's own type replaces a name such as `anyarray`."""
+    signatures = []
+    for rule in rules:
+        pairs = zip(types, rule.parameters, strict=True)
+        names = [kind.name if parameter.startswith("any") else parameter for kind, parameter in pairs]
+        signatures.append(f"({', '.join(names)})")
+    return " or ".join(signatures)
+
+
+def _can_cast(kind: Type, parameter: str) -> bool:
+    """Return whether a parameter accepts a type, or the result of one cast from that type."""
+    if fits(kind, parameter):
+        return True
+    if parameter.removesuffix("[]") not in TYPES:
+        return False
+    target = named_type(parameter)
+    if kind.element and target.element:
+        return _can_cast(kind.element, target.element.name)
+    source = TEXT if kind.source else kind
+    return {source, target} <= set(STRINGS) or (_cast_name(source), _cast_name(target)) in CASTS
+
+
+def _conversion_advice(source: Type, target: str) -> str:
+    """Return what to write where no cast leads to the type `target`, or an empty string if nothing is known."""
+    if target in ("json", "jsonb"):
+        return f"convert the {source.name} with to_{target}(...)"
+    if source.name in ("json", "jsonb") and target.endswith(("anyarray", "[]")):
+        elements = f"{source.name}_array_elements"
+        return f"use {elements}(...) for its rows, or ARRAY(SELECT {elements}_text(...)) for an array"
+    return ""

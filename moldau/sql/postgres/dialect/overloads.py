@@ -27,13 +27,18 @@ def is_operator(name: str) -> bool:
 
 def choose(name: str, types: Sequence[Type]) -> Rule | None:
     """Return the rule for arguments of these types, with one parameter for each argument, or None if none matches."""
-    rules = [_expanded(rule, len(types)) for rule in RULES.get(name, ())]
-    rules = [rule for rule in rules if len(rule.parameters) == len(types) and all(map(_fits, types, rule.parameters))]
+    rules = [rule for rule in rules_for(name, len(types)) if all(map(fits, types, rule.parameters))]
     known = [kind for kind in types if kind != UNKNOWN]
     if is_operator(name) and len(known) == 1:
         same_type = "anyarray" if known[0].element else known[0].name
         rules = [rule for rule in rules if set(rule.parameters) == {same_type}] or rules
     return max(rules, key=lambda rule: _rank(rule, types), default=None)
+
+
+def rules_for(name: str, count: int) -> list[Rule]:
+    """Return the rules that take `count` arguments, with one parameter for each argument."""
+    rules = [_expanded(rule, count) for rule in RULES.get(name, ())]
+    return [rule for rule in rules if len(rule.parameters) == count]
 
 
 def common_type(types: Sequence[Type]) -> Type:
@@ -50,7 +55,7 @@ def common_type(types: Sequence[Type]) -> Type:
     for kind in known:
         if (widest.name, kind.name) in _IMPLICIT:
             widest = kind
-        elif not _fits(kind, widest.name):
+        elif not fits(kind, widest.name):
             raise mismatch(f"the types {widest.name} and {kind.name} cannot be matched; add a cast")
     if widest.name != "numeric":
         return widest
@@ -68,13 +73,14 @@ def _expanded(rule: Rule, count: int) -> Rule:
     return rule._replace(parameters=fixed + (repeated,) * max(1, count - len(fixed)))
 
 
-def _fits(kind: Type, parameter: str) -> bool:
+def fits(kind: Type, parameter: str) -> bool:
+    """Return whether a parameter accepts a type without an explicit cast."""
     if parameter in RANGE_BOUNDS:  # the text of a range is not parsed
         return kind.name == parameter
     if kind == UNKNOWN or parameter in ("any", "anyelement", kind.name):
         return True
     if kind.element:
-        return parameter == "anyarray" or (parameter.endswith("[]") and _fits(kind.element, parameter[:-2]))
+        return parameter == "anyarray" or (parameter.endswith("[]") and fits(kind.element, parameter[:-2]))
     return parameter == "anynonarray" or (kind.name, parameter) in _IMPLICIT
 
 

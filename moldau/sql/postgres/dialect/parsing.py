@@ -15,7 +15,7 @@ from sqlglot.tokenizer_core import Token, TokenType
 
 from moldau.sql.errors import QueryError
 from moldau.sql.postgres.dialect.errors import unsupported
-from moldau.sql.postgres.dialect.rules.rejected import JSON_SYNTAX
+from moldau.sql.postgres.dialect.rules.rejected import JSON_PATH_ADVICE, JSON_SYNTAX, TEXT_SEARCH_ADVICE
 
 LAMBDA = "lambda "
 
@@ -36,7 +36,7 @@ _JSON_OPERATORS = {
 }
 
 
-def _operator(symbol: str) -> Callable[..., exp.Operator]:
+def _operator_builder(symbol: str) -> Callable[..., exp.Operator]:
     return lambda _parser, left, right: exp.Operator(this=left, operator=symbol, expression=right)
 
 
@@ -46,7 +46,7 @@ class _Parser(PostgresParser):
         name: PostgresParser.FUNCTION_PARSERS[name] for name in _SPECIAL_SYNTAX
     }
     JSON_OPERATORS: ClassVar[dict[TokenType, Any]] = {
-        token: _operator(symbol) for token, symbol in _JSON_OPERATORS.items()
+        token: _operator_builder(symbol) for token, symbol in _JSON_OPERATORS.items()
     }
     JSON_KEY_VALUE_SEPARATOR_TOKENS: ClassVar[set[TokenType]] = {TokenType.COLON}
     LAMBDAS: ClassVar[dict[TokenType, Any]] = {TokenType.FARROW: PostgresParser.LAMBDAS[TokenType.FARROW]}
@@ -175,6 +175,10 @@ def _call(tokens: list[Token], words: list[str]) -> tuple[int, list[Token]] | No
             raise unsupported('"position" as an ordinary function', "use strpos")
         case [name, "(", *_] if name in JSON_SYNTAX:  # sqlglot would report their clauses as syntax errors
             raise unsupported(name, JSON_SYNTAX[name])
+        case ["@@", *_]:
+            raise unsupported("the operator @@", f"for text, {TEXT_SEARCH_ADVICE}; for jsonb, {JSON_PATH_ADVICE}")
+        case ["@?", *_]:
+            raise unsupported("the operator @?", JSON_PATH_ADVICE)
         case ["UNNEST", "(", *_]:
             return 1, [token(TokenType.VAR, "unnest")]
         # A lambda of DuckDB becomes a named argument, whose name lists the variables.

@@ -14,6 +14,7 @@ from moldau.sql.postgres.dialect.expressions import condition, resolved
 from moldau.sql.postgres.dialect.model import INT8, Value, adopted, element_type
 from moldau.sql.postgres.dialect.parsing import excerpt, name_of, require_only
 from moldau.sql.postgres.dialect.predicates import junction, operation, unified
+from moldau.sql.postgres.dialect.records import RECORD_FUNCTIONS, record_query
 from moldau.sql.postgres.dialect.scopes import (
     Column,
     Relation,
@@ -183,6 +184,8 @@ def _function(node: exp.Expr, scope: Scope) -> str:
     """Translate a function in FROM."""
     call = read_call(node.this, scope)
     is_numbered = bool(node.args.get("ordinality"))
+    if call.name in RECORD_FUNCTIONS and not is_numbered:
+        return _records(call, node, scope)
     if call.name != "unnest" and not has_rule(call):
         sql = unchanged(call) + (" WITH ORDINALITY" if is_numbered else "")
         alias = scope.new_alias(_name(node, call.name))  # DuckDB may name the only column after it
@@ -203,6 +206,15 @@ def _function(node: exp.Expr, scope: Scope) -> str:
     sql = _derived(Relation(f"SELECT {select_list(columns)}", columns), call.name, node, scope)
     scope.sources[-1].is_scalar = len(columns) == 1
     return sql
+
+
+def _records(call: Call, node: exp.Expr, scope: Scope) -> str:
+    """Translate a function in FROM whose alias defines its columns."""
+    query = record_query(call, node.args["alias"].columns if node.args.get("alias") else [])
+    name = _name(node, call.name)
+    alias = scope.new_alias(name)
+    source = Source(name, alias, references(alias, query.columns), stub_of(query.columns))
+    return _add(source, f"({query.sql})", node, scope)
 
 
 def _rows(call: Call, name: str, scope: Scope) -> tuple[str, list[Column]]:

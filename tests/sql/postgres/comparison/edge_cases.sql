@@ -38,6 +38,14 @@ SELECT id, jsonb_agg(price) OVER (ORDER BY id ROWS 1 PRECEDING) FROM orders;
 SELECT json_build_object('avg', round(avg(price), 2), 'half', sum(price) / 2, 'top', coalesce(max(price), 0)) FROM orders;
 SELECT json_build_object(1, NULL, true, 'x', 'n', 'NaN'::float8)::text, json_build_array()::text, to_json(chr(31))::text;
 SELECT json_object_agg(status, id) FROM orders;
+SELECT x.sku, sum(x.n) FROM orders, jsonb_to_recordset(details::jsonb -> 'items') AS x(sku text, n int) GROUP BY 1;
+SELECT id, x.* FROM orders LEFT JOIN LATERAL json_to_recordset(details::json -> 'items') x(n numeric(4, 1), "N" int) ON n > 1;
+SELECT id, x.* FROM orders, jsonb_to_record(details::jsonb) AS x(channel jsonb, gift bool, address text, discount float8);
+SELECT a::text, b, c FROM json_to_record('{"a": [1,  2], "b": "x", "b": "2024-01-02", "c": 1.50}') AS x(a json, b date, c text);
+SELECT * FROM jsonb_to_record('{"a": 1e2}') AS (a text);
+SELECT * FROM jsonb_to_recordset('[{"a": 1.5}]') AS x(a int);
+SELECT * FROM jsonb_to_recordset('[{"a": 1}, 2]') AS x(a int);
+SELECT ARRAY(SELECT jsonb_array_elements_text(to_jsonb(tags))) FROM orders;
 SELECT jsonb_object_agg(status, id ORDER BY id) FILTER (WHERE status IS NOT NULL) FROM orders;
 SELECT json_build_object('n', (SELECT count(*) FROM orders), 'ids', (SELECT json_agg(id ORDER BY id) FROM customers));
 

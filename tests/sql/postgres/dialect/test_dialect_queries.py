@@ -108,6 +108,16 @@ def test_an_untranslated_query_over_topics_gets_a_warning(run, text, has_warning
         ("SELECT substring('ab' FROM '(?:a/)?([^/]+)')", "ambiguous regular expression"),
         ("SELECT prize FROM sales", 'Did you mean "price"'),
         ("SELECT lower(shopId) FROM sales", r"lower\(int8\).*cast the arguments to \(text\)"),
+        ("SELECT jsonb_array_elements_text(ARRAY['a'])", r"dialect; convert the text\[\] with to_jsonb"),
+        ("SELECT ARRAY['a'] ? 'a'", "with to_jsonb"),
+        ("SELECT ARRAY['a']::jsonb", "with to_jsonb"),
+        ("SELECT cardinality(lines) FROM sales", r"dialect; use jsonb_array_elements.* ARRAY\(SELECT"),
+        ("SELECT array_to_string(ARRAY[1], 2)", r"cast the arguments to \(int4\[\], text\)$"),
+        ("SELECT sqrt(current_date)", "it takes"),
+        ("SELECT jsonb_path_query(lines, '$[*]') FROM sales", "use jsonb_array_elements"),
+        ("SELECT to_tsvector('a') @@ plainto_tsquery('a')", "ILIKE"),
+        ("SELECT lines @? '$[*]' FROM sales", "use jsonb_array_elements"),
+        ("SELECT jsonb_to_recordset(lines) FROM sales", "call it in FROM"),
         ("SELECT 1.5 / (shopId - 7) FROM sales", "^Invalid Input Error: division by zero$"),
         ("SELECT substring('ab' FROM 'a|ab')", "ambiguous regular expression"),
         ("SELECT n::text FROM (VALUES (1), (0.5)) t (n)", "round"),
@@ -135,6 +145,22 @@ def test_objects_without_a_schema_are_the_records_own_json(run, topics, table):
     rows = run(f"SELECT meta::text, meta ? 'price', meta ->> 'price' FROM {source} ORDER BY id").rows()
     assert rows == list(zip(objects, [True, True, False], ["1.50", "20", None], strict=True))
     assert run(f"SELECT (lines -> 0)::text FROM {source} ORDER BY id").rows() == [(text,) for text in objects]
+
+
+def test_lists_without_elements_are_jsonb(run, topics):
+    topic = topics.new([{"lines": []}])
+    assert run(f'SELECT lines::text, jsonb_array_length(lines) FROM "{topic}"').rows() == [("[]", 0)]
+    column = "SELECT data_type FROM information_schema.columns WHERE table_name = $1 AND column_name = 'lines'"
+    assert run(column, topic).rows() == [("jsonb",)]
+
+
+@pytest.mark.slow
+def test_an_element_outside_the_sample_gives_a_list_its_type(run, topics):
+    empty = [{"lines": [], "tags": []}] * 6000
+    topic = topics.new([*empty, {"lines": [{"sku": "A"}], "tags": ["a"]}, *empty])
+    conditions = ["""lines @> '[{"sku": "A"}]'""", "tags @> '{a}'", "'a' = ANY(tags)", "tags[1] = 'a'"]
+    for condition in [*conditions, "tags::text[] = '{a}'", "tags::text = '{a}'"]:
+        assert run(f'SELECT count(*) FROM "{topic}" WHERE {condition}').rows() == [(1,)], condition
 
 
 def test_masks_apply_to_the_members_of_objects(broker, queries):

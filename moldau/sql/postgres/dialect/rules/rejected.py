@@ -27,7 +27,7 @@ _NAMES = """
     diameter dlog1 dlog10 dround dtrunc enum_first enum_larger enum_last enum_range enum_smaller erf erfc factorial
     family float4larger float4smaller float8larger float8smaller fmgr_c_validator fmgr_internal_validator
     fmgr_sql_validator gamma get_bit get_byte get_current_ts_config getdatabaseencoding getpgusername
-    gin_clean_pending_list gin_cmp_tslexeme gin_compare_jsonb has_parameter_privilege has_type_privilege height host
+    gin_clean_pending_list gin_cmp_tslexeme gin_compare_jsonb has_parameter_privilege has_type_privilege height
     hostmask icu_unicode_version inet_merge inet_same_family int2larger int2smaller int4inc int4larger int4multirange
     int4range int4range_canonical int4range_subdiff int4smaller int8dec int8dec_any int8inc int8inc_any int8larger
     int8multirange int8range int8range_canonical int8range_subdiff int8smaller interval_larger interval_smaller
@@ -103,3 +103,18 @@ _NAMES = """
     xmlexists xmltext xmlvalidate xpath xpath_exists
 """
 REJECTED = frozenset(_NAMES.split())
+TEXT_SEARCH_ADVICE = "search with ILIKE '%word%' or ~*, which is icontains or iregex in Django"
+JSON_PATH_ADVICE = "use jsonb_array_elements with ->>, or test with @> or ?"
+# The keys are parts of the functions' names.
+_ADVICE = {
+    "jsonb_path_": JSON_PATH_ADVICE,
+    "_to_record": "call it in FROM without WITH ORDINALITY, and add AS x(sku text, quantity int)",
+    "_populate_record": "use jsonb_to_record or jsonb_to_recordset",
+    "tsvector": TEXT_SEARCH_ADVICE,
+    "tsquery": TEXT_SEARCH_ADVICE,
+}
+
+
+def advice_for(function: str) -> str:
+    """Return what to write instead of a rejected function, or an empty string if nothing is known."""
+    return next((advice for part, advice in _ADVICE.items() if part in function), "")
