@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.views.captured_tables import TableDeclaration, by_sql_name, read_tables
+from moldau.client.views.captured_tables import MASKED, TableDeclaration, by_sql_name, read_tables
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.client.views.feed_watch import FeedWatch
 from moldau.client.views.store import read_declarations
@@ -88,8 +88,10 @@ class TopicTables:
             from moldau.sql.captured.columns import TableColumns  # slow to import
 
             with suppress(QueryError):
-                types = TableColumns(table, self._mask_of(table.topic)).types
-                tables[name] = replace(table, columns={column: str(kind) for column, kind in types.items()})
+                columns = TableColumns(table, self._mask_of(table.topic))
+                types = {column: str(kind) for column, kind in columns.types.items()}
+                source_types = table.source_types | dict.fromkeys(columns.masked, MASKED)
+                tables[name] = replace(table, columns=types, source_types=source_types)
         return tables
 
     @cached_property

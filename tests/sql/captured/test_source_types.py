@@ -3,6 +3,7 @@
 import psycopg
 import pytest
 
+from moldau import sql
 from tests.sql.captured.shop import SNAPSHOT
 from tests.support.postgres_port import postgres_port
 
@@ -40,6 +41,7 @@ SAME = [
     "SELECT string_agg(DISTINCT code, ','), count(DISTINCT s) FROM shop.t",
     "SELECT cost, round(cost, 2)::text, doc::text, span::text FROM shop.t ORDER BY id",
     "SELECT id, lower(span) <= 9 AND 9 < upper(span) FROM shop.t ORDER BY lower(span), id",
+    "SELECT host(ip) FROM shop.t ORDER BY id",
     "SELECT ip BETWEEN '10.0.0.0' AND '10.0.0.9', code = 'C1 '::varchar FROM shop.t ORDER BY id",
 ]
 REJECTED = {
@@ -112,6 +114,9 @@ def test_result_columns_have_their_source_types(shop, port):
         assert names == ["bpchar", "inet", "inet", "varchar", "varchar", "varchar", "text"]
         assert cursor.fetchall() == expected
     assert rows(shop, port, "SELECT id FROM shop.t WHERE ip = %s", ["::1"]) == [(3,)]
+    listed = "SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'shop.t'::regclass"
+    types = ", ".join(name for (name,) in rows(shop, port, f"{listed} AND attname <> 'cost' ORDER BY attnum"))
+    assert types == "integer, text, text[], text, inet, json, text, inet[], character varying"
 
 
 def test_the_bounds_of_ranges_can_be_read(shop, port):
@@ -167,6 +172,26 @@ def test_the_search_path_finds_captured_tables(shop, port):
     ]
     assert_same(shop, port, queries)
     assert rows(shop, port, "EXPLAIN SELECT id FROM t")
+    assert rows(shop, port, "SELECT current_schemas(false)") == [(["public", shop.prefix],)]
+    port.execute(f"SET search_path = missing, {shop.prefix}")
+    visible = "SELECT relname, current_schema() FROM pg_class WHERE pg_table_is_visible(oid) AND oid = to_regclass('t')"
+    assert rows(shop, port, visible) == [("t", shop.prefix)]
+    key = "SELECT attname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = conkey[1]"
+    assert rows(shop, port, f"{key} WHERE conrelid = 't'::regclass") == [("id",)]
+    port.execute("SET moldau.dialect = duckdb")
+    assert rows(shop, port, "SELECT current_schema(), to_regclass('t')") == [("public", None)]
+    port.execute("SET moldau.dialect = postgres")
     port.execute("RESET search_path")
+    assert rows(shop, port, visible) == []
     with pytest.raises(psycopg.Error, match="t does not exist"):
         rows(shop, port, queries[0])
+
+
+def test_hints_name_the_table_instead_of_its_topic(shop, port):
+    shop.capture("CREATE TABLE hinted (id int PRIMARY KEY); INSERT INTO hinted VALUES (1)")
+    hint = f'Did you mean "{shop.prefix}"."hinted"'
+    for name in ("hinted", "public.hinted", '"shop.hinted"', '"shop.public.hintd"', "shop.public.hinted"):
+        with pytest.raises(psycopg.Error, match=hint):
+            rows(shop, port, f"SELECT * FROM {name}")
+        with pytest.raises(sql.QueryError, match=hint):
+            shop.query(f"SELECT * FROM {name.removeprefix('public.')}")

@@ -13,9 +13,14 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 
+from moldau.client.views.captured_tables import SourceType
 from moldau.sql.database import Database
 from moldau.sql.errors import QueryCancelled, QueryError
-from moldau.sql.postgres.types import ALL_TYPES, TYPES_BY_OID, postgres_type
+from moldau.sql.execution import Translated
+from moldau.sql.postgres.catalog.schemas import current_schemas
+from moldau.sql.postgres.dialect.model import adopted
+from moldau.sql.postgres.dialect.source_types import with_source_type
+from moldau.sql.postgres.types import ALL_TYPES, POSTGRES_PREFIX, TYPES_BY_OID, PostgresType, postgres_type
 from moldau.sql.syntax import string_literal
 
 SCHEMA = "postgres_catalog"
@@ -45,6 +50,7 @@ class _Table(NamedTuple):
     description: str | None = None
     columns: Mapping[str, str] = {}
     key: Sequence[str] = ()
+    source_types: Mapping[str, SourceType] = {}
 
     @property
     def path(self) -> str:
@@ -59,7 +65,7 @@ class CatalogContents:
         self._database = database
         self._stored: dict[str, list[tuple[Any, ...]]] = {}
         self._tables: dict[int, _Table] = {}
-        self._has_jsonb = False
+        self._has_dialect = False
         macros = "".join(
             f"CREATE MACRO main.{name}(a := NULL, b := NULL, c := NULL) AS {value};"
             for value, names in _CONSTANT_FUNCTIONS.items()
@@ -77,16 +83,21 @@ class CatalogContents:
 
     def refresh(self, settings: Mapping[str, str]) -> None:
         """Store the session's settings, and the current list of schemas and tables. No topic is read."""
-        self._has_jsonb = settings.get("moldau.dialect") == "postgres"
+        self._has_dialect = settings.get("moldau.dialect") == "postgres"
         tables = {table.path: table for table in self._list_tables()}
         self._tables = {oid: tables[path] for path, oid in table_oids(tables).items()}
         schemas = table_oids({table.schema for table in tables.values()}) | _FIXED_SCHEMAS
+        owners: dict[str, str] = {}  # the first schema on the path that has each name
+        for schema in reversed(current_schemas(settings, {table.schema for table in tables.values()})):
+            owners |= {table.name: schema for table in tables.values() if table.schema == schema}
         rows = []
         for oid, table in self._tables.items():
             # Ignore a key with unknown columns. Anyone who may write the table's topic can forge its declaration.
             key = table.key if set(table.key) <= set(table.columns) else ()
             numbers = [list(table.columns).index(column) + 1 for column in key]
-            rows.append((oid, schemas[table.schema], table.schema, table.name, table.description, key, numbers))
+            is_visible = owners.get(table.name) == table.schema
+            schema_oid = schemas[table.schema]
+            rows.append((oid, schema_oid, table.schema, table.name, table.description, key, numbers, is_visible))
         self._store("known_schemas", sorted((oid, name) for name, oid in schemas.items()))
         self._store("known_tables", rows)
         self._store("known_settings", list(settings.items()))
@@ -107,8 +118,8 @@ class CatalogContents:
                     warnings.append(f"{table.name} is shown without columns, because it cannot be read: {error}")
             for number, (name, duckdb_type) in enumerate(columns.items(), 1):
                 kind = postgres_type(duckdb_type)
-                if kind.name == "json" and self._has_jsonb:
-                    kind = _JSONB
+                if self._has_dialect:
+                    kind = _type_in_dialect(duckdb_type, table.source_types.get(name))
                 rows.append((oid, number, name, kind.oid, kind.modifier))
         self._store("known_columns", rows)
         return warnings
@@ -121,10 +132,16 @@ class CatalogContents:
             else:
                 yield _Table("public", name)
         for (schema, name), table in self._database.captured_tables().items():
-            yield _Table(schema, name, f"captured table in the topic {table.topic}", table.columns, table.key)
+            description = f"captured table in the topic {table.topic}"
+            yield _Table(schema, name, description, table.columns, table.key, table.source_types)
 
     def _sampled_columns(self, topic: str) -> dict[str, str]:
-        with self._database.query(f"FROM topic({string_literal(topic)}) LIMIT 0") as sample:
+        text = f"FROM topic({string_literal(topic)}) LIMIT 0"
+        if self._has_dialect:
+            sample = self._database.query_translated(text, (), lambda *_: Translated(text, reads_json_members=False))
+        else:
+            sample = self._database.query(text)
+        with sample:
             return dict(zip(sample.columns, sample.types, strict=True))
 
     def _store(self, table: str, rows: list[tuple[Any, ...]]) -> None:
@@ -138,6 +155,20 @@ class CatalogContents:
                 columns = {f"c{index}": cells for index, cells in enumerate(zip(*rows, strict=True))}
                 engine.from_arrow(pa.table(columns)).insert_into(name)
         self._stored[table] = rows
+
+
+def _type_in_dialect(duckdb_type: str, source: SourceType | None) -> PostgresType:
+    """Return the type that a column has in the results of the postgres dialect.
+
+    A char(n) stays text, because its length is unknown. postgres_fdw would read `character` as char(1), and SQLAlchemy
+    does not know `bpchar`.
+    """
+    column = adopted("", duckdb_type)
+    name = with_source_type(column, source).type.name
+    if name != column.type.name and not name.startswith("bpchar"):
+        return postgres_type(POSTGRES_PREFIX + name)
+    kind = postgres_type(duckdb_type)
+    return _JSONB if kind.name == "json" else kind
 
 
 def table_oids(names: Iterable[str]) -> dict[str, int]:

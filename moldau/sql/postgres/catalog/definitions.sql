@@ -7,14 +7,14 @@
 
 CREATE TABLE known_schemas (oid UINTEGER, name TEXT);
 CREATE TABLE known_tables (oid UINTEGER, schema_oid UINTEGER, schema_name TEXT, name TEXT, description TEXT,
-    key_names TEXT[], key_numbers INT2[]);
+    key_names TEXT[], key_numbers INT2[], is_visible BOOL);
 CREATE TABLE known_columns (table_oid UINTEGER, number INT2, name TEXT, type_oid UINTEGER, modifier INT);
 CREATE TABLE known_types (oid UINTEGER, name TEXT, sql_name TEXT, size INT2, array_oid UINTEGER, element_oid UINTEGER);
 CREATE TABLE known_settings (name TEXT, setting TEXT);
 
 CREATE VIEW known_keys AS
 SELECT oid + 1 AS oid, oid AS table_oid, schema_oid, schema_name, name || '_pkey' AS name, name AS table_name,
-    key_names, key_numbers
+    key_names, key_numbers, is_visible
 FROM known_tables WHERE len(key_names) > 0;
 
 -- An index has columns of its own, which are numbered in the order of the key.
@@ -189,16 +189,18 @@ CREATE MACRO main.quote_ident(identifier) AS if(
         AND identifier NOT IN (SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category ~ '^(reserved|type)'),
     identifier, '"' || replace(identifier, '"', '""') || '"');
 
-CREATE MACRO main.pg_shown_name(schema_name, object_name) AS
-    if(schema_name = 'public', '', quote_ident(schema_name) || '.') || quote_ident(object_name);
+CREATE MACRO main.pg_shown_name(schema_name, object_name, is_visible) AS
+    if(is_visible, '', quote_ident(schema_name) || '.') || quote_ident(object_name);
 
 -- The port is read-only. Whether a user may read a topic is decided by the broker, when a query reads it.
 CREATE MACRO main.has_table_privilege(a, b, c := NULL) AS coalesce(c, b::TEXT) ~* 'select *(,|$)';
 CREATE MACRO main.has_any_column_privilege(a, b, c := NULL) AS has_table_privilege(a, b, c);
 CREATE MACRO main.has_schema_privilege(a, b, c := NULL) AS coalesce(c, b::TEXT) ~* 'usage *(,|$)';
 
-CREATE MACRO main.pg_table_is_visible(object_oid) AS
-    (SELECT map(list(oid), list(relnamespace = 2200)) FROM postgres_catalog.pg_class)[object_oid::BIGINT];
+CREATE MACRO main.pg_table_is_visible(object_oid) AS (
+    SELECT map(list(oid), list(is_visible))
+    FROM (FROM postgres_catalog.known_tables UNION ALL BY NAME FROM postgres_catalog.known_keys)
+)[object_oid::BIGINT];
 
 -- rewriting.py turns `format` into pg_catalog_format, and passes each value in the forms for %s, %I and %L.
 CREATE MACRO main.pg_format_forms(value) AS MAP {
@@ -230,8 +232,8 @@ CREATE MACRO main.obj_description(object_oid, catalog_name := NULL) AS
 
 CREATE VIEW key_definitions AS
 SELECT oid, list(quote_ident(column_name) ORDER BY number) AS names, array_to_string(names, ', ') AS column_list,
-    format('CREATE UNIQUE INDEX {} ON {} USING btree', quote_ident(name), pg_shown_name(schema_name, table_name))
-        AS command
+    format('CREATE UNIQUE INDEX {} ON {} USING btree', quote_ident(name),
+        pg_shown_name(schema_name, table_name, is_visible)) AS command
 FROM known_keys, unnest(key_names) WITH ORDINALITY AS parts(column_name, number) GROUP BY oid, command;
 
 CREATE MACRO main.pg_get_constraintdef(key_oid, is_pretty := NULL) AS (
@@ -256,17 +258,18 @@ CREATE VIEW object_spellings AS
 SELECT kind, oid, schema, shown, unnest([
     oid::TEXT,
     schema || chr(31) || name,
-    if(schema NOT IN ('public', 'pg_catalog'), NULL, name),
+    if(is_visible OR schema = 'public', name, NULL),
     if(schema = 'public', replace(name, '.', chr(31)), NULL),
     if(schema = 'public', replace('public.' || name, '.', chr(31)), NULL),
     if(kind = 'regtype', replace(shown, ' ', chr(31)), NULL)]) AS spelling
 FROM (
-    SELECT 'regclass' AS kind, oid, schema_name AS schema, name, pg_shown_name(schema_name, name) AS shown
+    SELECT 'regclass' AS kind, oid, schema_name AS schema, name, pg_shown_name(schema_name, name, is_visible) AS shown,
+        is_visible
     FROM (FROM known_tables UNION ALL BY NAME FROM known_keys)
-    UNION ALL SELECT 'regclass', 1259, 'pg_catalog', 'pg_class', 'pg_class'
-    UNION ALL SELECT 'regtype', oid, 'pg_catalog', name, sql_name FROM known_types
-    UNION ALL SELECT 'regnamespace', oid, NULL, nspname, nspname FROM pg_namespace
-    UNION ALL SELECT 'regrole', oid, NULL, rolname, rolname FROM pg_roles
+    UNION ALL SELECT 'regclass', 1259, 'pg_catalog', 'pg_class', 'pg_class', true
+    UNION ALL SELECT 'regtype', oid, 'pg_catalog', name, sql_name, true FROM known_types
+    UNION ALL SELECT 'regnamespace', oid, NULL, nspname, nspname, true FROM pg_namespace
+    UNION ALL SELECT 'regrole', oid, NULL, rolname, rolname, true FROM pg_roles
 );
 
 CREATE MACRO main.pg_object(object_kind, reference) AS (

@@ -17,6 +17,7 @@ from moldau.sql.postgres.catalog.contents import SCHEMA, CatalogContents
 from moldau.sql.postgres.catalog.parameter_types import type_probes
 from moldau.sql.postgres.catalog.rewriting import catalog_types, rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
+from moldau.sql.postgres.catalog.schemas import current_schemas
 from moldau.sql.postgres.catalog.spellings import (
     array_operands,
     parameter_numbers,
@@ -44,9 +45,10 @@ CREATE MACRO version() AS
     'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1) || ' (Moldau {version})';
 CREATE MACRO current_database() AS 'moldau';
 CREATE MACRO current_catalog() AS 'moldau';
-CREATE MACRO current_schema() AS 'public';
+SET VARIABLE schemas = ['public'];
+CREATE MACRO current_schema() AS getvariable('schemas')[1];
 CREATE MACRO pg_advisory_unlock_all() AS '';
-CREATE MACRO current_schemas(with_implicit) AS if(with_implicit, ['pg_catalog', 'public'], ['public']);
+CREATE MACRO current_schemas(with_implicit) AS if(with_implicit, ['pg_catalog'], []) || getvariable('schemas');
 CREATE OR REPLACE MACRO current_user() AS {user};
 CREATE OR REPLACE MACRO current_role() AS {user};
 CREATE OR REPLACE MACRO session_user() AS {user};
@@ -88,6 +90,8 @@ class PostgresQueries:
 
     def query(self, text: str, parameters: Sequence[Any], settings: Mapping[str, str]) -> Result:
         """Run one query with the values of `$1`, `$2` and so on. The names of `settings` are in lower case."""
+        if "current_schema" in text.lower():
+            self._apply_search_path(settings)
         if self.is_for_dialect(text, settings):
             return self._dialect.query(text, parameters, settings.get("timezone", "UTC"))
         query = self._prepare(text, settings)
@@ -96,7 +100,7 @@ class PostgresQueries:
             if isinstance(value := values.get(name), str) and value.startswith("{"):
                 values[name] = array_elements(value)
         warnings = []
-        if query.table_selections:
+        if query.uses_catalog:
             topics = [name for selection in query.table_selections for name in self._selected(selection, values)]
             warnings = self._catalog.load_columns(topics)
         result = self._database.query(query.text, _used(values, query.parameters))
@@ -194,6 +198,12 @@ class PostgresQueries:
                 self._settings = dict(settings)
         except duckdb.Error as error:
             raise QueryError(str(error)) from None
+
+    def _apply_search_path(self, settings: Mapping[str, str]) -> None:
+        """Give DuckDB the values of `current_schema` and `current_schemas`."""
+        captured = self._database.captured_tables() if _has_dialect(settings) else {}
+        schemas = current_schemas(settings, (schema for schema, _ in captured))
+        self._database.duckdb.execute("SET VARIABLE schemas = ?", [schemas])
 
     def _prepare(self, text: str, settings: Mapping[str, str]) -> _Translation:
         """Apply a session's settings, translate its query, and refresh the catalog if the query reads it."""

@@ -5,18 +5,17 @@ The schemas are written into the query's text, because that text decides which t
 
 from __future__ import annotations
 
-import re
-
 from sqlglot import exp
 
 from moldau.sql.database import Database
+from moldau.sql.postgres.catalog.schemas import named_schemas
 from moldau.sql.postgres.dialect.parsing import name_of
 from moldau.sql.tables import quoted
 
 
 def with_schemas(text: str, tree: exp.Expr, path: str, database: Database) -> str:
     """Return a query in which each captured table on the path has its schema. Other names stay as they are."""
-    schemas = [name.strip("\"'") for name in re.split(r"\s*,\s*", path.strip().lower())]
+    schemas = named_schemas(path)
     if set(schemas) <= {"", "$user", "pg_catalog", "public"}:
         return text
     names = [table.this for table in tree.find_all(exp.Table) if _needs_schema(table)]
