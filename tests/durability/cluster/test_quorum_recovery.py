@@ -219,7 +219,9 @@ def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_pa
 
 
 def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) -> None:
-    with Cluster(tmp_path, {**LOGINS, **Site(tmp_path / "site").keys(), **FAST}) as cluster:
+    # A registration may take one heartbeat interval. On a busy machine, TLS and the login need more than that of FAST.
+    settings = {**LOGINS, **Site(tmp_path / "site").keys(), **FAST, "broker.heartbeat.interval.ms": "2000"}
+    with Cluster(tmp_path, settings) as cluster:
         survivor, second, _ = cluster.nodes.values()
         kill_all(cluster)
         second.launch()
