@@ -57,6 +57,14 @@ class _Table(NamedTuple):
         """The name that the table's OID is computed from. The name of a topic cannot contain a slash."""
         return self.name if self.schema == "public" else f"{self.schema}/{self.name}"
 
+    def is_not_null(self, column: str) -> bool:
+        """Return whether a column is in the key of a captured table.
+
+        A view's key can be NULL, because GROUP BY puts NULLs into a group. A captured table's other columns can be
+        NULL in rows from before a migration, whatever their constraint is now.
+        """
+        return self.schema != "public" and column in self.key
+
 
 class CatalogContents:
     """The catalog tables inside one database. Creating an instance creates the tables and their functions."""
@@ -120,7 +128,7 @@ class CatalogContents:
                 kind = postgres_type(duckdb_type)
                 if self._has_dialect:
                     kind = _type_in_dialect(duckdb_type, table.source_types.get(name))
-                rows.append((oid, number, name, kind.oid, kind.modifier))
+                rows.append((oid, number, name, kind.oid, kind.modifier, table.is_not_null(name)))
         self._store("known_columns", rows)
         return warnings
 

@@ -8,7 +8,8 @@
 CREATE TABLE known_schemas (oid UINTEGER, name TEXT);
 CREATE TABLE known_tables (oid UINTEGER, schema_oid UINTEGER, schema_name TEXT, name TEXT, description TEXT,
     key_names TEXT[], key_numbers INT2[], is_visible BOOL);
-CREATE TABLE known_columns (table_oid UINTEGER, number INT2, name TEXT, type_oid UINTEGER, modifier INT);
+CREATE TABLE known_columns (table_oid UINTEGER, number INT2, name TEXT, type_oid UINTEGER, modifier INT,
+    is_not_null BOOL);
 CREATE TABLE known_types (oid UINTEGER, name TEXT, sql_name TEXT, size INT2, array_oid UINTEGER, element_oid UINTEGER);
 CREATE TABLE known_settings (name TEXT, setting TEXT);
 
@@ -20,7 +21,7 @@ FROM known_tables WHERE len(key_names) > 0;
 -- An index has columns of its own, which are numbered in the order of the key.
 CREATE VIEW known_attributes AS
 FROM known_columns UNION ALL
-SELECT oid, list_position(key_numbers, number)::INT2, known_columns.name, type_oid, modifier
+SELECT oid, list_position(key_numbers, number)::INT2, known_columns.name, type_oid, modifier, false
 FROM known_keys JOIN known_columns USING (table_oid) WHERE list_contains(key_numbers, number);
 
 -- sampling.py runs a client's conditions on this view. Only the tables in public may need a sample.
@@ -61,13 +62,12 @@ FROM (
     UNION ALL SELECT oid, name, 'i', 403, false, schema_oid FROM known_keys
 );
 
--- A key column can be NULL too, because GROUP BY puts NULLs into a group.
 CREATE VIEW pg_attribute AS
 SELECT table_oid AS attrelid, attributes.name AS attname, type_oid AS atttypid, size AS attlen, number AS attnum,
-    modifier AS atttypmod, sign(element_oid) AS attndims, 'p' AS attstorage, '' AS attcompression, false AS attnotnull,
-    false AS atthasdef, '' AS attidentity, '' AS attgenerated, false AS attisdropped, true AS attislocal,
-    0 AS attinhcount, -1 AS attstattarget, 0 AS attcollation, NULL::TEXT[] AS attacl, NULL::TEXT[] AS attoptions,
-    NULL::TEXT[] AS attfdwoptions
+    modifier AS atttypmod, sign(element_oid) AS attndims, 'p' AS attstorage, '' AS attcompression,
+    is_not_null AS attnotnull, false AS atthasdef, '' AS attidentity, '' AS attgenerated, false AS attisdropped,
+    true AS attislocal, 0 AS attinhcount, -1 AS attstattarget, 0 AS attcollation, NULL::TEXT[] AS attacl,
+    NULL::TEXT[] AS attoptions, NULL::TEXT[] AS attfdwoptions
 FROM known_attributes AS attributes JOIN known_types ON oid = type_oid ORDER BY attrelid, attnum;
 
 CREATE VIEW pg_type AS
@@ -151,7 +151,8 @@ FROM known_tables;
 CREATE VIEW columns AS
 SELECT 'moldau' AS table_catalog, schema_name AS table_schema, known_tables.name AS table_name,
     known_columns.name AS column_name, number::INT AS ordinal_position, NULL::TEXT AS column_default,
-    'YES' AS is_nullable, if(element_oid > 0, 'ARRAY', sql_name) AS data_type, NULL::INT AS character_maximum_length,
+    if(is_not_null, 'NO', 'YES') AS is_nullable, if(element_oid > 0, 'ARRAY', sql_name) AS data_type,
+    NULL::INT AS character_maximum_length,
     (nullif(modifier, -1) - 4) >> 16 AS numeric_precision, (nullif(modifier, -1) - 4) & 65535 AS numeric_scale,
     if(sql_name ^@ 'time', 6, NULL) AS datetime_precision, NULL::TEXT AS collation_name, NULL::TEXT AS domain_name,
     'moldau' AS udt_catalog, 'pg_catalog' AS udt_schema, known_types.name AS udt_name, 'NO' AS is_identity,

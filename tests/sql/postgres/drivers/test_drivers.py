@@ -56,6 +56,7 @@ def test_django(url):
     results = json.loads(subprocess.check_output(program))
     assert "Unable to inspect" not in results["models"], results["models"]
     assert "pk = models.CompositePrimaryKey('shop', 'day')" in results["models"]
+    assert "shop = models.TextField(blank=True, null=True)" in results["models"]  # a view's key can be NULL
     assert "total = models.DecimalField(max_digits=12, decimal_places=2," in results["models"]
     assert results["days"] == [["2026-05-05", 7.75]]
     assert results["past"] == 3
