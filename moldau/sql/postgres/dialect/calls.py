@@ -75,6 +75,8 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
     if is_distinct := bool(nodes) and isinstance(nodes[0], exp.Distinct):
         nodes[:1] = nodes[0].expressions
     name = node.name.lower()
+    if name.startswith("enum_"):  # its argument would fail first, because it names a type that is not known here
+        _reject_unverified(name)
     if sorted_nodes and name in _RANKS:
         raise unsupported(f"{name} with WITHIN GROUP", "count the preceding rows with count(*) FILTER (WHERE ...)")
     arguments = _arguments(name, nodes + sorted_nodes, scope)
@@ -87,14 +89,19 @@ def read_call(node: exp.Expr, scope: Scope) -> Call:
 
 def has_rule(call: Call) -> bool:
     """Return whether the table decides about a call, or else DuckDB does. Reject a function that is not verified."""
-    if call.name in REJECTED and call.name not in RULES:
-        raise unsupported(f"the function {call.name}", advice_for(call.name))
+    _reject_unverified(call.name)
     types = [argument.type for argument in call.arguments]
     if call.name in ("round", "trunc") and len(types) == 2 and types[0] in (FLOAT4, FLOAT8):
         return False  # PostgreSQL lacks this signature, but a topic's numbers are often inferred as floats
     if any(kind.name == "native" for kind in types):
         return choose(call.name, types) is not None
     return call.name in RULES
+
+
+def _reject_unverified(name: str) -> None:
+    """Reject a function of PostgreSQL that has no rule."""
+    if name in REJECTED and name not in RULES:
+        raise unsupported(f"the function {name}", advice_for(name))
 
 
 def _arguments(name: str, nodes: list[exp.Expr], scope: Scope) -> list[Value]:

@@ -101,6 +101,9 @@ def _item(node: exp.Expr, scope: Scope) -> str:
     isolated = replace(scope, sources=unnamed, columns=[])
     if isinstance(node, exp.Values):
         return _derived(isolated.query(node), "values", node, scope)
+    if node.args.get("rows_from"):
+        advice = "pair arrays with unnest(a, b), or number JSON objects with jsonb_array_elements(...) WITH ORDINALITY"
+        raise unsupported("ROWS FROM", advice)
     require_only(node, "this", "alias", "db", "catalog", "joins", "ordinality", "only")
     inner = node.this
     if isinstance(inner, exp.Anonymous):

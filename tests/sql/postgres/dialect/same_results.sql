@@ -150,3 +150,6 @@ SELECT quantity, sum(CASE WHEN paid THEN price ELSE 0 END)::text, avg(coalesce(r
 SELECT JSON_OBJECT((('a')::text) VALUE id, 'b' VALUE price + 1 RETURNING JSONB), JSON_OBJECT('a' VALUE paid)::text, JSON_OBJECT(RETURNING JSONB) FROM orders
 SELECT substring(u FROM 'https?://(?:www\.)?([^/]+)'), regexp_match(u, '//(www\.)?([^/]*)'), regexp_replace(u, '(?:www\.)?([^/]+)', '<\1>', 'g') FROM unnest(ARRAY['http://www.a.b/c', 'https://www./', 'http://www.www.a', 'http://wwwa', 'http:///http://a', '']) u
 SELECT pg_size_pretty(n), pg_size_pretty(-n * 1.0) FROM unnest(ARRAY[0, 10239, 10240, 10752, 10485247, 10485248, 10736893951, 10736893952, 9223372036854775807]) n
+SELECT n, width_bucket(n, ARRAY[0, 30, 30, 60]), width_bucket(n, '{}'), width_bucket(n, NULL::int[]), width_bucket(n, '{29.5}'::numeric[]) FROM (VALUES (-1), (0), (29), (30), (99), (NULL)) t (n) ORDER BY n
+SELECT width_bucket(date '2026-05-04', ARRAY[date '2026-01-01', '2026-06-01']), width_bucket('NaN'::float8, ARRAY[1, 2]), width_bucket(interval '45 days', ARRAY[interval '1 mon', '40 days', '2 mon']), width_bucket((SELECT 1), ARRAY[1])
+SELECT width_bucket(price, ARRAY[5, 20, 20, 50]), width_bucket(max(quantity), '{1,3}'), count(*) FROM orders GROUP BY 1 ORDER BY 1

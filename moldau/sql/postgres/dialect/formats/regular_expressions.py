@@ -128,6 +128,9 @@ def _member(token: str) -> str:
         return token
     if re.fullmatch(r"\\[\W_]", token):
         return rf"\x{{{ord(token[1]):x}}}"
+    if token in (r"\m", r"\M", r"\y"):
+        advice = r"for a word boundary, write \b in DuckDB's regexp_extract(text, pattern) <> ''"
+        raise ValueError(f"{token} in a regular expression is not supported; {advice}")
     raise ValueError(f"{token} in a regular expression is not supported; DuckDB's regexp_extract has RE2's syntax")
 
 

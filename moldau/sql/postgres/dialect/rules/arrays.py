@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import BOOL, JSON, JSONB, NULL, TEXT, Type, Value, string, typed
-from moldau.sql.postgres.dialect.source_types import distinct_list, has_group_key, has_sort_key, sorted_list
-from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, fill, python_function, rewritten, rule
+from moldau.sql.postgres.dialect.source_types import distinct_list, has_group_key, has_sort_key, sort_key, sorted_list
+from moldau.sql.postgres.dialect.table import Call, Context, cast_rule, checked, fill, python_function, rewritten, rule
 
 _UNQUOTED = r'(?:[^\s{},"\\]|\\.)'
 _ELEMENT = rf'"(?:[^"\\]|\\.)*"|{_UNQUOTED}(?:\s*{_UNQUOTED})*'
@@ -101,6 +101,20 @@ def _string_to_array(call: Call) -> str:
     split = "if({1} = '', [{0}], string_split({0}, coalesce({1}, '')))"
     parts = fill(f"CASE {{0}} = '' WHEN true THEN [] WHEN false THEN {split} END", text, separator)
     return f"list_transform({parts}, lambda pg_item: nullif(pg_item, {null_text[0]}))" if null_text else parts
+
+
+@rule("width_bucket(anyelement, anyarray) -> int4")
+def _width_bucket(call: Call) -> str:
+    """Count the thresholds up to a value. PostgreSQL's binary search gives that count only for a sorted array."""
+    value, thresholds = map(sort_key, call.arguments)
+    reached = "list_filter(pg_pair.items, lambda pg_threshold: pg_threshold <= pg_pair.operand)"
+    bucket = checked(
+        "list_count(pg_pair.items) < len(pg_pair.items) OR list_sort(pg_pair.items) <> pg_pair.items",
+        "width_bucket needs a sorted array without NULL",
+        f"if(pg_pair.operand IS NULL, NULL, len({reached}))",
+    )
+    # The arguments stay outside the lambdas, in which DuckDB does not allow subqueries.
+    return f"list_transform([struct_pack(operand := {value}, items := {thresholds})], lambda pg_pair: {bucket})[1]"
 
 
 @cast_rule("anyarray", "anyarray")

@@ -112,6 +112,8 @@ _ADVICE = {
     "_populate_record": "use jsonb_to_record or jsonb_to_recordset",
     "tsvector": TEXT_SEARCH_ADVICE,
     "tsquery": TEXT_SEARCH_ADVICE,
+    "enum_": "get the labels in use with SELECT DISTINCT and ORDER BY, or list all labels with VALUES",
+    "range": "compare with the bounds, as in low <= x AND x < high, and add OR high IS NULL for an open end",
 }
 
 
