@@ -6,16 +6,15 @@ from that table. The catalog then decodes the name. This avoids rewriting the st
 
 from __future__ import annotations
 
-import difflib
 import inspect
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.discovery import internal_by_name
-from moldau.client.views.captured_tables import by_sql_name, read_tables
+from moldau.sql.captured.names import captured_names, missing_table_advice
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import ScannedTable, quoted
@@ -50,42 +49,47 @@ class Catalog:
     def open(self, run: QueryRun, name: str) -> ScannedTable:
         """Resolve a table name in a query to a table function call, an added table or a topic."""
         if (call := _CALL.fullmatch(name)) and call[1] in self.functions:
-            return self.functions[call[1]](run, *(bytes.fromhex(digits).decode() for digits in call[2].split(",")))
+            return self.functions[call[1]](run, *_arguments(call))
         for added, open_table in self.tables.items():
             if added.lower() == name.lower():
                 return open_table(run)
-        return self._open_topic(run, self._topic(name, run.text, run.topic_names()))
+        return self._open_topic(run, self._topic(run, name))
 
-    def captured_names(self, topics: list[str]) -> dict[str, str]:
-        """Return the quoted SQL name of each captured table among `topics`, by its topic and by its unquoted names."""
-        with BrokerPool(self._connection) as brokers:
-            tables = by_sql_name(read_tables(brokers, topics).values())
-        names = {}
-        for (schema, name), table in tables.items():
-            spellings = {table.table, f"{schema}.{name}"}.difference(topics)
-            for spelling in (table.topic, *spellings):
-                names[spelling] = f"{quoted(schema)}.{quoted(name)}"
-        return names
+    def captured_names(self) -> dict[str, str]:
+        """Return the quoted SQL name of each captured table, by its topic and by its unquoted names."""
+        return captured_names(self._connection, self.topics())
 
-    def _similar_table(self, name: str, topics: list[str]) -> str | None:
-        """Return the quoted name of the most similar table. A captured table replaces its topic of change events."""
-        names = {table: quoted(table) for table in [*topics, *self.tables]}
-        names |= self.captured_names(topics)
-        similar = difflib.get_close_matches(name, names, 1)
-        return names[similar[0]] if similar else None
+    def change_topic_advice(self, run: QueryRun, names: Iterable[str]) -> list[str]:
+        """Return a hint for each of these table names that reads the change events of a captured table."""
+        used: set[str] = set()
+        for name in names:
+            call = _CALL.fullmatch(name)
+            used.update(_arguments(call) if call and call[1] in self.functions else [name])
+        topics = run.topic_names()
+        captured = captured_names(self._connection, topics)
+        spellings = set(map(str.lower, used))
+        return [
+            f"{quoted(topic)} has change events; for the table's rows and columns, query {captured[topic]}"
+            for topic in topics
+            if topic in captured and topic.lower() in spellings
+        ]
 
-    def _topic(self, name: str, text: str, topics: list[str]) -> str:
+    def _topic(self, run: QueryRun, name: str) -> str:
         """Return the topic that a table name means, ignoring case. Raise QueryError if unknown or ambiguous."""
-        spellings = [topic for topic in topics if topic.lower() == name.lower()]
+        spellings = [topic for topic in run.topic_names() if topic.lower() == name.lower()]
         if not spellings:
-            similar = self._similar_table(name, topics)
-            advice = f"Did you mean {similar}?" if similar else "SHOW TABLES lists the tables."
+            advice = missing_table_advice(run, name, {table: quoted(table) for table in self.tables})
             raise QueryError(f"topic {name} does not exist, or you may not see it. {advice}")
         if len(spellings) == 1:
             return spellings[0]
-        if [topic for topic in spellings if topic in text] != [name]:
+        if [topic for topic in spellings if topic in run.text] != [name]:
             raise QueryError(f"the topics {' and '.join(spellings)} differ only in case; write topic('{spellings[0]}')")
         return name
+
+
+def _arguments(call: re.Match[str]) -> list[str]:
+    """Decode the arguments in a table name that encodes a call."""
+    return [bytes.fromhex(digits).decode() for digits in call[2].split(",")]
 
 
 def macro_of(function: str, open_table: OpenTable) -> str:

@@ -51,6 +51,7 @@ _DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|column
 _BEFORE_TARGET = r'(?i)\b(INTO|DELETE\s+FROM|UPDATE|TRUNCATE(\s+TABLE)?)\s+"?'
 _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|INTERVAL)\b)")
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
+_MISSING_COLUMN = re.compile(r"Binder Error: (Referenced column|.* a column named)")
 # Matches the errors that may go away once more fields or wider types have been inferred.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 _OF_TRANSLATED_TYPES = re.compile(r"Conversion Error: |Not implemented Error: .*\bjsonb\b")
@@ -112,6 +113,8 @@ class Execution:
                 if self._resolve(str(error)):
                     continue
                 advice = [line for inference in self._inferences() for line in inference.advice()]
+                if self._tables and _MISSING_COLUMN.match(str(error)):
+                    advice += self._catalog.change_topic_advice(self._run, self._tables)
                 if self._declared_types_error not in str(error):
                     advice.append(f"with the view's declared types, the error is: {self._declared_types_error}")
                 if self._tables and _NUMBER_AS_TIME.match(str(error)):
@@ -266,7 +269,7 @@ def query_error(error: Exception, text: str, catalog: Catalog) -> QueryError:
     if not name:
         return QueryError(str(error))
     is_named = name[1] in str(error).partition("\n")[0]
-    if is_named and (table := catalog.captured_names(catalog.topics()).get(name[1])):
+    if is_named and (table := catalog.captured_names().get(name[1])):
         return QueryError(f"{error}\nDid you mean {table}?")
     if is_named or isinstance(error, duckdb.ParserException):
         return QueryError(f"{error}\nIf {name[1]} is a topic, write it in double quotes: {quoted(name[1])}")

@@ -11,7 +11,7 @@ from moldau.sql.errors import QueryError
 
 _COMMENT = re.compile(r"(?s)--[^\n]*|/\*.*?\*/")
 _QUERY = re.compile(r"(?i)\s*(EXPLAIN\s+(ANALY[SZ]E\s+)?)?[\s(]*(SELECT|FROM|WITH|PIVOT|UNPIVOT)\b")
-_SHOW_TABLES = re.compile(r"(?i)\s*SHOW\s+(ALL\s+)?(TABLES|TOPICS)\s*")
+_SHOW_TABLES = re.compile(r"(?i)\s*SHOW\s+(ALL\s+)?(TABLES|TOPICS)[\s;]*")
 
 
 class Statement(NamedTuple):
@@ -37,7 +37,13 @@ class Statement(NamedTuple):
 
     @property
     def lists_tables(self) -> bool:
-        return bool(_SHOW_TABLES.fullmatch(_COMMENT.sub(" ", self.text)))
+        return bool(listed_objects(self.text))
+
+
+def listed_objects(text: str) -> str:
+    """Return "TABLES" or "TOPICS" for a SHOW statement that lists them, and an empty string for other statements."""
+    show = _SHOW_TABLES.fullmatch(_COMMENT.sub(" ", text))
+    return show[2].upper() if show else ""
 
 
 def parse_statements(engine: duckdb.DuckDBPyConnection, text: str) -> list[Statement]:

@@ -9,6 +9,7 @@ from importlib.resources import files
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import duckdb
+import pyarrow as pa
 
 from moldau import __version__
 from moldau.sql.database import Database
@@ -28,7 +29,9 @@ from moldau.sql.postgres.catalog.spellings import (
 from moldau.sql.postgres.dialect.errors import unsupported
 from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
+from moldau.sql.statements import listed_objects
 from moldau.sql.syntax import Node, parse, string_literal, unparse, walk
+from moldau.sql.tables import quoted
 
 if TYPE_CHECKING:
     from moldau.sql.postgres.dialect.queries import DialectQueries
@@ -94,6 +97,8 @@ class PostgresQueries:
             self._apply_search_path(settings)
         if self.is_for_dialect(text, settings):
             return self._dialect.query(text, parameters, settings.get("timezone", "UTC"))
+        if _has_dialect(settings) and listed_objects(text) == "TABLES":
+            return self._table_list()
         query = self._prepare(text, settings)
         values = {str(number): value for number, value in enumerate(parameters, 1)}
         for name in query.array_parameters:
@@ -131,6 +136,13 @@ class PostgresQueries:
             column_types = catalog_types(column_types)
         count = max([len(parameter_types), *query.parameters])
         return Description(columns, column_types, [types.get(number, "VARCHAR") for number in range(1, count + 1)])
+
+    def _table_list(self) -> Result:
+        """Return the result of SHOW TABLES in the postgres dialect, which also has the captured tables."""
+        names = self._database.table_names()
+        for parts in self._database.captured_tables():
+            names.append(".".join(part if part.isidentifier() else quoted(part) for part in parts))
+        return Result(pa.table({"name": pa.array(sorted(names), pa.string())}).to_reader(), ["VARCHAR"])
 
     def _basic_types(self, query: _Translation, declared: Mapping[int, str]) -> dict[int, str]:
         """Return the declared types, and those of the parameters that are compared, cast or used in arithmetic."""
