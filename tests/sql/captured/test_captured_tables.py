@@ -187,6 +187,7 @@ def test_enums_of_mysql_sort_in_the_order_of_their_labels(shop, ports, binlog_my
         shop.capture(*statements)
         ours = ports[1].execute(f"SELECT * FROM {shop.prefix}.t ORDER BY state").fetchall()
         assert ours == list(shop.run("SELECT * FROM t ORDER BY state"))
+    assert ports[1].execute(f"SELECT id FROM {shop.prefix}.t WHERE state = 'unknown'").fetchall() == []
 
 
 @pytest.mark.parametrize(
@@ -347,7 +348,7 @@ def test_writing_suffices_to_declare_and_readers_need_the_rights_of_the_topic(sh
         assert bob.captured_tables() == {}
         with pytest.raises(sql.QueryError, match="does not exist"):
             shop.rows(reader=bob)
-        with pytest.raises(sql.QueryError, match="SHOW TABLES lists"):
+        with pytest.raises(sql.QueryError, match=r"SHOW TABLES lists the tables\.$"):
             bob.query("FROM t")
         team.allow(f"write on topic {shop.topic}", "all on transactional-id '*'", "all on topic prefixed connect")
         shop.rig.connection = team.bob

@@ -4,6 +4,7 @@ import psycopg
 import pytest
 
 from moldau import sql
+from moldau.client.admin.admin_client import Admin
 from tests.sql.captured.shop import SNAPSHOT
 from tests.support.postgres_port import postgres_port
 
@@ -49,6 +50,25 @@ REJECTED = {
     "SELECT id FROM shop.t ORDER BY span": "int4range .* use its bounds",
     "SELECT span @> 10 FROM shop.t": "int4range .* use its bounds",
     "SELECT ip << '10.0.0.0/8' FROM shop.t": "inet .* BETWEEN",
+}
+WRONG_LABELS = {
+    "s = 'payed'": None,
+    "'payed'::varchar <> s": None,
+    "s NOT IN ('new', 'payed')": None,
+    "s IN ('new'::varchar, 'payed'::varchar)": None,
+    "s IS DISTINCT FROM 'payed'::text": None,
+    "s = ANY('{new,payed}')": None,
+    "s <> ALL(ARRAY['new', 'payed'])": None,
+    "'payed' = ANY(past)": None,
+    "past @> '{payed}'": None,
+    "past && ARRAY['payed']": None,
+    "CASE s WHEN 'payed' THEN 1 END": None,
+    "coalesce(s, 'payed')": None,
+    "lower('PAYED')::st": None,
+    "s = %s": ["payed"],
+    "s = ANY(%s)": [["new", "payed"]],
+    "s = ANY(%b)": [["new", "payed"]],
+    "past && %b": [["payed"]],
 }
 
 
@@ -134,12 +154,28 @@ def test_the_bounds_of_ranges_can_be_read(shop, port):
 def test_a_new_label_has_an_order_after_a_snapshot(shop, port):
     shop.capture(TABLE)
     shop.run("ALTER TYPE st ADD VALUE 'sent' AFTER 'new'")
-    assert_same(shop, port, ["SELECT count(*) FROM shop.t WHERE s <> 'sent'"])
-    query = "SELECT count(*) FROM shop.t WHERE s > 'sent'"
-    with pytest.raises(psycopg.Error, match="snapshot signal"):
-        rows(shop, port, query)
+    assert_same(shop, port, ["SELECT count(*) FROM shop.t WHERE s::text <> 'sent'"])
+    queries = [f"SELECT count(*) FROM shop.t WHERE s {symbol} 'sent'" for symbol in (">", "<>")]
+    for query in queries:
+        with pytest.raises(psycopg.Error, match=r"cast the column to text.*snapshot signal"):
+            rows(shop, port, query)
     shop.capture(SNAPSHOT)
-    assert_same(shop, port, [query])
+    assert_same(shop, port, queries)
+
+
+def test_a_string_that_is_not_a_label_is_rejected(shop, port):
+    shop.capture(TABLE)
+    for value, parameters in WRONG_LABELS.items():
+        with pytest.raises(psycopg.errors.InvalidTextRepresentation, match='invalid input value for enum st: "payed"'):
+            rows(shop, port, f"SELECT {value} FROM shop.t", parameters)
+    assert_same(shop, port, ["SELECT s || 'x', s::text IN ('payed', 'new'), s::text::st = s FROM shop.t ORDER BY id"])
+
+
+def test_only_the_key_is_not_null_in_the_catalog(shop, port):
+    shop.capture("CREATE TABLE t (a int, n int NOT NULL, b text, PRIMARY KEY (b, a)); INSERT INTO t VALUES (1, 2, '')")
+    attributes = "SELECT attname FROM pg_attribute WHERE attrelid = 'shop.t'::regclass AND attnotnull ORDER BY 1"
+    columns = "SELECT column_name FROM information_schema.columns WHERE table_schema = 'shop' AND is_nullable = 'NO'"
+    assert rows(shop, port, attributes) == rows(shop, port, f"{columns} ORDER BY 1") == [("a",), ("b",)]
 
 
 def test_grouping_by_the_key_allows_the_other_columns_of_its_table(shop, port):
@@ -195,3 +231,20 @@ def test_hints_name_the_table_instead_of_its_topic(shop, port):
             rows(shop, port, f"SELECT * FROM {name}")
         with pytest.raises(sql.QueryError, match=hint):
             shop.query(f"SELECT * FROM {name.removeprefix('public.')}")
+    for source in ('"shop.public.hinted" h', "latest('shop.public.hinted') h"):
+        for query in (f"SELECT missing FROM {source}", f"SELECT h.missing FROM {source}"):
+            with pytest.raises(psycopg.errors.UndefinedColumn, match=f'query "{shop.prefix}"."hinted"'):
+                rows(shop, port, query)
+            with pytest.raises(sql.QueryError, match=f'query "{shop.prefix}"."hinted"'):
+                shop.query(query)
+    assert (f"{shop.prefix}.hinted",) in rows(shop, port, "SHOW TABLES")
+    assert (f"{shop.prefix}.hinted",) not in rows(shop, port, "SHOW TOPICS") + shop.rows("SHOW TABLES")
+
+
+def test_a_missing_table_gets_a_similar_name_and_the_hint_about_empty_tables(shop, port, cluster):
+    shop.capture(TABLE, "CREATE TABLE accounts (id int PRIMARY KEY); INSERT INTO accounts VALUES (1)")
+    Admin(cluster).create_topic("clicks", 1, 1, {})
+    hints = {"shop.acounts": f'"{shop.prefix}"."accounts"', "shop.clicks": 'mean "clicks"', "refunds": "SHOW TABLES"}
+    for name, hint in hints.items():
+        with pytest.raises(psycopg.errors.UndefinedTable, match=f"{hint}.*moldau.empty.topics.enabled"):
+            rows(shop, port, f"SELECT * FROM {name}")

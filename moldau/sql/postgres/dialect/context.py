@@ -22,7 +22,7 @@ from moldau.sql.postgres.dialect.model import (
     typed,
 )
 from moldau.sql.postgres.dialect.overloads import choose, common_type, fits, is_operator, rules_for
-from moldau.sql.postgres.dialect.source_types import RANGE_BOUNDS, cast_to_text, printed, reject_opaque
+from moldau.sql.postgres.dialect.source_types import RANGE_BOUNDS, cast_to_enum, cast_to_text, printed, reject_opaque
 from moldau.sql.postgres.dialect.table import CASTS, RULES, VOLATILE, Call, Context, Rule
 
 _EXPRESSION_CHARACTERS_MAX = 16 << 20
@@ -90,6 +90,8 @@ class QueryContext(Context):
         is_text = source in STRINGS or source == UNKNOWN
         if is_text and target.name == "inet":
             return Value(f"py_inet({value})", target)
+        if is_text and target.name == "enum":
+            return cast_to_enum(value, target)
         if (target in STRINGS or target.source) and (is_text or source.name == target.name):
             return replace(value, type=target)
         if source.source:

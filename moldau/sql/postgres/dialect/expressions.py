@@ -127,7 +127,8 @@ def array_of(items: list[Value], scope: Scope) -> Value:
     """Return an array with these elements."""
     items = unified(items, scope)
     kind = items[0].type if items else TEXT
-    return typed(f"[{', '.join(map(str, items))}]", kind.array())
+    array = typed(f"[{', '.join(map(str, items))}]", kind.array())
+    return replace(array, item_literals=tuple(item.literal for item in items if item.literal is not None))
 
 
 def listed_row(nodes: Sequence[exp.Expr], scope: Scope) -> Value:

@@ -140,6 +140,7 @@ class Value:
         presence: For a row that is not written as a list of values, SQL that is true, or NULL if the row is NULL.
         quotient_of: The dividend and the divisor, if it is a quotient of numerics.
         text: SQL for PostgreSQL's text of a numeric whose decimal places vary, if that text can be computed.
+        item_literals: The texts of its constant elements, if it is an array parameter or `ARRAY[...]`.
     """
 
     sql: str
@@ -151,6 +152,7 @@ class Value:
     presence: str = ""
     quotient_of: tuple[Value, Value] | None = None
     text: str = ""
+    item_literals: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         return self.sql

@@ -47,6 +47,7 @@ def parameter_value(number: int, parameter: Parameter, context: Context) -> Valu
         return context.cast(NULL, kind)
     if isinstance(content, tuple):
         array = typed(f"[{', '.join('NULL' if text is None else string(text).sql for text in content)}]", kind)
+        array = replace(array, item_literals=tuple(text for text in content if text is not None))
         # With a literal, `= ANY` becomes IN, which a scan can use.
         is_plain = all(text and re.fullmatch(r"-?\d+", text) for text in content)
         return replace(array, literal=f"{{{','.join(map(str, content))}}}") if is_plain else array

@@ -21,7 +21,7 @@ from moldau.sql.postgres.dialect.model import (
     string,
 )
 from moldau.sql.postgres.dialect.scopes import Relation, Scope, references
-from moldau.sql.postgres.dialect.source_types import comparison_key, equality_key, reject_opaque
+from moldau.sql.postgres.dialect.source_types import check_labels, comparison_key, equality_key, reject_opaque
 from moldau.sql.postgres.dialect.table import VOLATILE, fill
 from moldau.sql.postgres.values.parameters import array_elements
 
@@ -35,6 +35,8 @@ def operation(symbol: str, left: Value, right: Value, scope: Scope) -> Value:
         return _whole_row_comparison(symbol, left, right, scope)
     if left.fields and right.fields:
         return _row_comparison(symbol, _field_pairs(left, right), scope)
+    if symbol in (*_COMPARISONS, "@>", "<@", "&&"):
+        check_labels(left, right)
     if "native" not in (left.type.name, right.type.name):
         return scope.context.call(symbol, left, right)
     if (left.fields or right.fields) and symbol not in _COMPARISONS:
@@ -137,6 +139,8 @@ def in_list(value: Value, items: Sequence[Value], scope: Scope) -> Value:
     )
     if len(items) < 2 or value.fields or value.type == JSONB or has_mixed_floats:
         return junction("OR", (operation("=", repeatable(value), item, scope) for item in items))
+    for item in items:
+        check_labels(value, item)
     value, *items = unified([value, *items], scope)
     return Value(f"({equality_key(value)} IN ({', '.join(map(equality_key, items))}))", BOOL)
 
@@ -177,6 +181,7 @@ def over_array(symbol: str, quantifier: str, value: Value, array: Value, scope: 
         array = context.cast(array, element.array())
     if array.type.element is None:
         raise mismatch(f"{quantifier} needs an array of scalars, or a subquery")
+    check_labels(value, array)
     operand = value if value.type == UNKNOWN else Value("pg_pair.operand", value.type)
     test = operation(symbol, operand, Value("pg_item", array.type.element), scope)
     results = (
@@ -197,6 +202,7 @@ def _is_json_operation(symbol: str, left: Type, right: Type) -> bool:
 
 def _compared(left: Value, right: Value, scope: Scope) -> list[Value]:
     """Convert two values to the type in which PostgreSQL compares them."""
+    check_labels(left, right)
     types = {comparable(left).type, comparable(right).type} - {UNKNOWN}
     if FLOAT4 in types and len(types) > 1:
         return [scope.context.cast(left, FLOAT8), scope.context.cast(right, FLOAT8)]

@@ -11,8 +11,8 @@ from dataclasses import replace
 from ipaddress import ip_interface
 
 from moldau.client.views.captured_tables import OPAQUE_TYPES, SourceType
-from moldau.sql.postgres.dialect.errors import unsupported
-from moldau.sql.postgres.dialect.model import JSON, JSONB, TEXT, VARCHAR, Type, Value, if_present
+from moldau.sql.postgres.dialect.errors import invalid, unsupported
+from moldau.sql.postgres.dialect.model import JSON, JSONB, STRINGS, TEXT, VARCHAR, Type, Value, if_present
 from moldau.sql.postgres.dialect.table import checked, fill, python_function
 from moldau.sql.syntax import string_literal
 
@@ -20,6 +20,10 @@ _UNKNOWN_LABEL = (
     "the order of an enum's value is unknown; check its spelling, or send the connector a snapshot signal for the "
     "table if the label is new"
 )
+_NEW_LABEL_ADVICE = (
+    "if the label is new, cast the column to text, or send the connector a snapshot signal for the table"
+)
+_MYSQL_ENUM = "enum"  # the name of the source type, because MySQL's enums have no names of their own
 RANGE_BOUNDS = {
     "int4range": "int4",
     "int8range": "int8",
@@ -62,6 +66,53 @@ def printed(value: Value) -> Value:
 def cast_to_text(value: Value) -> Value:
     """Translate the cast of a source type to text, which removes padding and adds a netmask."""
     return Value(fill(_TEXTS.get(value.type.name, "{0}"), value), TEXT)
+
+
+def cast_to_enum(text: Value, target: Type) -> Value:
+    """Translate the cast of a text to an enum. The query fails if the text is not one of the enum's labels."""
+    source = _strict_enum(target)
+    if source is None:
+        return replace(text, type=target)
+    if text.literal is not None:
+        _check_label(text.literal, source)
+        return replace(text, type=target)
+    template = "(CASE WHEN if(NOT list_contains({1}, {0}), py_wrong_label({2}, {0}), true) THEN {0} END)"
+    return Value(fill(template, text, _label_list(source), string_literal(source.name)), target)
+
+
+def check_labels(left: Value, right: Value) -> None:
+    """Reject a text constant that is compared with an enum, and is not one of its labels.
+
+    Clients cast such constants to text, because the catalog shows an enum as text. `cast_to_enum` checks the constants
+    that have no type.
+    """
+    for enum, other in ((left, right), (right, left)):
+        source = _strict_enum(enum.type)
+        if source is None or (other.type.element or other.type) not in STRINGS:
+            continue
+        texts = other.item_literals if other.type.element else [other.literal]
+        for text in texts:
+            if text is not None:
+                _check_label(text, source)
+
+
+def _strict_enum(kind: Type) -> SourceType | None:
+    """Return the enum of a type or its elements, if its database rejects unknown labels. MySQL accepts them."""
+    source = (kind.element or kind).source
+    return source if source and source.labels and source.name != _MYSQL_ENUM else None
+
+
+def _check_label(text: str, source: SourceType) -> None:
+    if text not in source.labels:
+        raise invalid(_wrong_label_message(source.name, text))
+
+
+def _wrong_label_message(enum: str, text: str) -> str:
+    return f'invalid input value for enum {enum}: "{text}"; {_NEW_LABEL_ADVICE}'
+
+
+def _label_list(source: SourceType) -> str:
+    return f"[{', '.join(map(string_literal, source.labels))}]"
 
 
 def reject_opaque(kind: Type) -> None:
@@ -108,7 +159,7 @@ def sort_key(value: Value) -> str:
         return value.sql
     reject_opaque(kind)
     if kind.name == "enum":
-        labels = f"[{', '.join(map(string_literal, kind.source.labels))}]"
+        labels = _label_list(kind.source)
         return fill(checked("NOT list_contains({1}, {0})", _UNKNOWN_LABEL, "list_position({1}, {0})"), value, labels)
     return f"py_inet_key({value})" if kind.name == "inet" else cast_to_text(value).sql
 
@@ -133,6 +184,12 @@ def distinct_list(items: str, element: Type) -> str:
     previous = group_key(Value("pg_list[pg_position - 1]", element))
     kept = f"list_filter(pg_list, lambda pg_element, pg_position: pg_position = 1 OR {key} IS DISTINCT FROM {previous})"
     return f"list_transform([{items}], lambda pg_list: {kept})[1]"
+
+
+@python_function("VARCHAR", "VARCHAR", result="BOOLEAN")
+def py_wrong_label(enum: str, text: str) -> bool:
+    """Fail the query, because a text is not a label of an enum."""
+    raise ValueError(_wrong_label_message(enum, text))
 
 
 @python_function("VARCHAR", result="VARCHAR")

@@ -89,7 +89,7 @@ _STATES = (
     (QueryError, _KIND + r"(\w+ field value out of range|time data)", SqlState.TIME_OUT_OF_RANGE),
     (QueryError, _KIND + r"invalid \w+ field format", SqlState.INVALID_TIME),
     (QueryError, _KIND + "invalid or unsupported (date|time|interval)", SqlState.INVALID_TIME),
-    (QueryError, _KIND + "invalid input syntax", SqlState.INVALID_TEXT),
+    (QueryError, _KIND + "invalid input (syntax|value for enum)", SqlState.INVALID_TEXT),
     (QueryError, _KIND + "the time zone", SqlState.INVALID_SETTING),
     (QueryError, "Conversion Error: .*(out of range|cast (decimal )?value)", SqlState.OUT_OF_RANGE),
     (QueryError, "Conversion Error", SqlState.INVALID_TEXT),
