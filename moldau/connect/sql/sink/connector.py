@@ -80,7 +80,11 @@ class SqlSink(JdbcSettings, BaseSqlSink):
     )
     retry_backoff_ms = Setting("retry.backoff.ms", int, 3000, least=0, doc="The wait before a batch is retried.")
     timestamp_fields = Setting(
-        "timestamp.fields.list", list[str], [], doc="Fields to write as timestamps. They may hold text or Unix times."
+        "timestamp.fields.list",
+        list[str],
+        [],
+        doc="Fields to write as timestamps. They may hold text, or Unix times in the unit of "
+        "`timestamp.precision.mode`.",
     )
     timestamp_unit = Setting(
         "timestamp.precision.mode",

@@ -106,8 +106,9 @@ class GroupConfig:
         "offsets.retention.minutes",
         7 * 24 * 60,
         at_least=1,
-        doc="How long offsets are kept after the group lost its last member. If no member ever joined, or the group no "
-        "longer subscribes to the topic, the time counts from the last commit.",
+        doc="How long offsets are kept after the group lost its last member. The time counts from the last commit "
+        "instead if the group uses group.protocol=consumer, if no member ever joined, or if the group no longer "
+        "subscribes to the topic.",
     )
     offsets_retention_check_interval_ms: int = option(
         "offsets.retention.check.interval.ms", 600_000, at_least=1, doc="How often to look for expired offsets."
