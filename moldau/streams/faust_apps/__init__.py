@@ -1,1 +1,1 @@
-"""Runs a `faust.App` unchanged and reads its tables, to ease migration. The engine never imports Faust."""
+"""Runs a `faust.App` unchanged, to ease migration. The engine never imports Faust."""

@@ -30,8 +30,8 @@ ENABLE = "remote.storage.enable"
 REMOTE_RESOURCE = 125
 DELETIONS = (REMOTE_RESOURCE, "deletions")  # its keys are the folders to delete
 DELAYED = (REMOTE_RESOURCE, "delayed")  # its keys are the folders of deleted topics that can still be restored
-RESTORED = (REMOTE_RESOURCE, "restored")  # records that the cluster was restored; see `remote/ownership.py`
-CLAIMED = (REMOTE_RESOURCE, "claimed")  # records which remote store is in use; see `remote/ownership.py`
+RESTORED = (REMOTE_RESOURCE, "restored")  # records that the cluster was restored; see `tiering/ownership.py`
+CLAIMED = (REMOTE_RESOURCE, "claimed")  # records which remote store is in use; see `tiering/ownership.py`
 ORIGIN_CONFIGS = (RESTORE_ID, RESTORE_EPOCH, FOLDER_ID)  # these configs are never copied to another topic
 NAMED = 5  # how many brokers or topics an error message lists
 

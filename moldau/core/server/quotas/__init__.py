@@ -1,1 +1,1 @@
-"""Client quotas: rate measurement and throttling."""
+"""Client quotas: measures rates, and computes how long a client must be throttled."""

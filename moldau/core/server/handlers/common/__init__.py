@@ -1,1 +1,1 @@
-"""Code that several handlers share, and the read paths of Fetch."""
+"""Code that several handlers share."""
