@@ -65,11 +65,17 @@ class Nodes(Generic[B]):
             node.wait_ready()
 
     def partition(self, topic: str, index: int = 0) -> MetadataResponsePartition:
-        """A partition as some running node tells it."""
+        """Return a partition as some running node describes it.
+
+        This waits for the topic, because a node creates its internal topics some time after it is ready.
+        """
+        return wait_until(lambda: self._described(topic, index), f"a running node knows {topic}")
+
+    def _described(self, topic: str, index: int) -> MetadataResponsePartition | None:
         for _, answer in self._metadata(topic):
             if answer.topics[0].error_code == ErrorCode.NONE:
                 return answer.topics[0].partitions[index]
-        raise LookupError(f"no running node knows {topic}")
+        return None
 
     def _metadata(self, topic: str) -> Iterator[tuple[int, MetadataResponse]]:
         request = MetadataRequest([MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
