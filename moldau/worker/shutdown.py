@@ -50,7 +50,12 @@ def shutdown_on_signals(stopping: ShutdownFlag) -> AbstractContextManager[None]:
 @contextmanager
 def signal_handler(handler: Callable[[int, FrameType | None], object], numbers: Iterable[int]) -> Iterator[None]:
     """Install `handler` for these signals while the block runs. Use it only in the main thread."""
-    before = {number: signal.signal(number, handler) for number in numbers}
+    try:
+        before = {number: signal.signal(number, handler) for number in numbers}
+    except ValueError as error:
+        raise ValueError(
+            "this call works only in the main thread, which receives the stop signals: run it in its own process"
+        ) from error
     try:
         yield
     finally:

@@ -20,3 +20,12 @@ def test_without_the_extra_a_program_can_be_written_but_not_run(monkeypatch: pyt
     app.stream("words", value=str)
     with pytest.raises(MissingExtra, match=r"pip install .*polars"):
         app.run()
+
+
+@pytest.mark.parametrize("method", ["peek", "foreach"])
+def test_an_async_function_is_rejected_in_the_name_of_the_called_method(method: str) -> None:
+    async def notify(word: str) -> None: ...
+
+    words = moldau.streams.App("test").stream("words", value=str)
+    with pytest.raises(TypeError, match=f"the function of {method} is an `async def`"):
+        getattr(words, method)(notify)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -26,3 +27,12 @@ def test_a_second_ctrl_c_ends_at_once() -> None:
         signal.raise_signal(signal.SIGTERM)  # who sends that again still wants an orderly stop
         with pytest.raises(KeyboardInterrupt):
             signal.raise_signal(signal.SIGINT)
+
+
+def test_another_thread_is_told_to_use_a_process() -> None:
+    def run() -> None:
+        with shutdown_on_signals(ShutdownFlag()):
+            pass
+
+    with ThreadPoolExecutor() as pool, pytest.raises(ValueError, match=r"main thread.*own process"):
+        pool.submit(run).result()

@@ -265,8 +265,9 @@ def add_branches(step: Step, conditions: Sequence[Selector]) -> list[Step]:
     return [branch.then(BranchArm(condition), step.value) for condition in (*checked, None)]
 
 
-def add_peek(step: Step, function: Callable[[Any], object]) -> Step:
-    return step.then(PeekNode(_function(function, "peek")), step.value)
+def add_peek(step: Step, function: Callable[[Any], object], *, call: str) -> Step:
+    """Add a step that calls `function` for its side effect. `call` is the method that an error names."""
+    return step.then(PeekNode(_function(function, call)), step.value)
 
 
 def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], value: Any) -> Step:

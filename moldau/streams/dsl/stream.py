@@ -345,7 +345,7 @@ class Stream:
             >>> TestDriver(app).send("orders", Order("ann", 250))
             Order(customer='ann', cents=250)
         """
-        return Stream(add_peek(self._step, function), self._register)
+        return Stream(add_peek(self._step, function, call="peek"), self._register)
 
     def foreach(self, function: Callable[[Any], object]) -> None:
         """Call a function with each value for its side effect, as the last step of a stream.
@@ -357,7 +357,7 @@ class Stream:
         Raises:
             TypeError: `function` is not a synchronous function.
         """
-        self.peek(function)
+        add_peek(self._step, function, call="foreach")
 
     def explode(self, field: str) -> Stream:
         """Replace each record with one record for each item of a list field.
