@@ -20,6 +20,8 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB, MIB
 
 SIZE = struct.Struct(">i")
+_TLS_HANDSHAKE = b"\x16\x03"
+_HTTP_METHODS = (b"GET ", b"HEAD", b"POST", b"PUT ")
 SHARED_BYTES = 256 * KIB
 # A reduced size for socket reads. It is used while the memory budget is exceeded. It is also used for the first read of
 # a frame that is probably large.
@@ -313,4 +315,11 @@ def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
 
 
 def invalid_frame_size(size: int, frame_max: int) -> CorruptData:
-    return CorruptData(f"a frame of {size} bytes is invalid; the size must be 1 to {frame_max}")
+    """Return the error for a frame size, and name the protocol if the size is the start of a TLS or HTTP request."""
+    text = f"a frame of {size} bytes is invalid; the size must be 1 to {frame_max}"
+    start = SIZE.pack(size)
+    if start.startswith(_TLS_HANDSHAKE):
+        text += ". The client seems to use TLS, which this listener does not"
+    elif start in _HTTP_METHODS:
+        text += ". The client seems to use HTTP, but this listener serves Kafka's protocol"
+    return CorruptData(text)

@@ -213,3 +213,16 @@ def test_a_slow_frame_times_out_only_while_others_wait() -> None:
     assert fair.too_slow(2002, 1000)
     for each in (frame, fair):
         each.close()
+
+
+@pytest.mark.parametrize(
+    ("start", "ending"),
+    [
+        (b"GET /metrics", "use HTTP, but this listener serves Kafka's protocol$"),
+        (bytes.fromhex("16030100c8"), "use TLS, which this listener does not$"),
+        (SIZE.pack(-1), "must be 1 to 100$"),
+    ],
+)
+def test_an_invalid_frame_size_names_the_protocol_that_it_looks_like(start: bytes, ending: str) -> None:
+    with pytest.raises(CorruptData, match=ending):
+        frame_size(bytearray(start), 0, 100)
