@@ -22,7 +22,7 @@ from moldau.client.diagnostics.authorization_errors import GROUP, authorization_
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.model import MemberDescription
 from moldau.client.pipeline.reports import RestoreProgress
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.assignors import STRATEGY, TaskAssignor
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
@@ -78,6 +78,9 @@ class GroupMembership:
         self._worker = worker
         self._runner = runner
         self._identity = identity
+        group = worker.connection.settings.get("group.id", self._app)
+        if self.is_cooperative and group != self._app:  # each assignment would wait for the app's group forever
+            raise ConfigError(f"remove group.id={group}: a program's consumer group has its name, {self._app}")
         client_id = assignor.client_id(worker.connection.settings.get("client.id", "moldau"))
         client_id = client_id_with_address(client_id, worker.options.application_server)
         member = worker.connection.with_settings({"client.id": client_id, STRATEGY: assignor.strategy})
