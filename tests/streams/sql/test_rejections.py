@@ -39,6 +39,8 @@ QUERIES = {
     "SELECT lag(a) OVER (ORDER BY ¦proctime()) FROM t": "_offset",
     "SELECT ¦tumble(INTERVAL 1 MINUTE) FROM t": "belongs in FROM",
     "SELECT b FROM t GROUP BY b ¦EMIT ON WINDOW CLOSE": "remove EMIT",
+    "SELECT b FROM t GROUP BY b ¦EMIT CHANGES": "writes its changes to its topic",
+    "SELECT b FROM t ¦MATCH_RECOGNIZE (PARTITION BY b ORDER BY a PATTERN (x y) DEFINE y AS a > 1)": "use lag",
     "SELECT b FROM t ¦WINDOW TUMBLING (SIZE 1 MINUTE) GROUP BY b": "window in FROM",
     "SELECT a FROM t FOR SYSTEM_TIME AS OF ¦a": "ASOF JOIN",
     "SELECT a FROM t FOR SYSTEM_TIME AS OF ¦proctime()": "after the right table",

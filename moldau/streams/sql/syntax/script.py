@@ -24,7 +24,9 @@ from moldau.streams.sql.syntax.statements import (
 _WATERMARK_ADVICE = "instead of WATERMARK, write WITH (timestamp = 'COLUMN', grace = '5 seconds')"
 _FOREIGN_CLAUSES = {
     r"\bWINDOW\s+(TUMBLING|HOPPING|SESSION)\s*\(": "write a window in FROM, as in tumble(table, time, size)",
-    r"\bEMIT\s+(CHANGES|FINAL|ON\s+WINDOW\s+CLOSE)\s*$": "remove EMIT: a window's result is written when it closes",
+    r"\bEMIT\s+(FINAL|ON\s+WINDOW\s+CLOSE)\s*$": "remove EMIT: a window's result is written when it closes",
+    r"\bEMIT\s+CHANGES\s*$": "remove EMIT: a view writes its changes to its topic, and a window when it closes",
+    r"\bMATCH_RECOGNIZE\s*\(": "MATCH_RECOGNIZE is not supported: use lag, an interval join or a Python processor",
 }
 
 
