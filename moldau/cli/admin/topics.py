@@ -304,10 +304,23 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **options:
     elif trimmed:
         bound = "" if is_exact else "up to "
         confirm(f"Delete {bound}{total} records of {len(trimmed)} partitions?", yes=options["yes"])
-        cluster.delete_records(trimmed)
+        _delete_records(cluster, trimmed)
     emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
     if not is_exact:
         message("the record counts are upper bounds, because each offset that was not read is counted as a record")
+
+
+def _delete_records(cluster: Admin, before: dict[PartitionKey, int]) -> None:
+    """Delete the records before these offsets, and explain the broker's refusal for a compacted topic."""
+    try:
+        cluster.delete_records(before)
+    except KafkaException as error:
+        if error.args[0].code() != ErrorCode.POLICY_VIOLATION:
+            raise
+        raise CliError(
+            "the broker's policy does not allow deleting these records",
+            hint="for a compacted topic, first set cleanup.policy=compact,delete, which also turns on its retention",
+        ) from None
 
 
 @topic.command()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli.admin import topics
 from moldau.cli.common.errors import Exit
@@ -58,6 +59,17 @@ def test_trim_deletes_records_before_an_offset_or_a_time(
     capsys.readouterr()
     assert run(["topic", "trim", "a", "--before", "end", "--dry-run", "--output", "json"]) == Exit.OK
     assert [row["records"] for row in json.loads(capsys.readouterr().out)] == [12]
+
+
+def test_trim_explains_the_refusal_for_a_compacted_topic(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(before: object) -> None:
+        raise KafkaException(KafkaError(KafkaError.POLICY_VIOLATION))
+
+    monkeypatch.setattr(cluster, "delete_records", refuse)
+    assert run(["topic", "trim", "a", "--before", "end", "--yes"]) == Exit.ERROR
+    assert "cleanup.policy=compact,delete" in capsys.readouterr().err
 
 
 def test_offsets_shows_the_start_the_end_and_the_offset_of_a_time(
