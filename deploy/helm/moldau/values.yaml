@@ -69,7 +69,7 @@ resources:
   limits: {memory: 2Gi}
 nodeSelector: {}
 tolerations: []
-# "": nodes may share a machine. A topology key, such as kubernetes.io/hostname, keeps them apart.
+# "": nodes may share a machine. A topology key, such as kubernetes.io/hostname, keeps them apart if it can.
 spreadBy: kubernetes.io/hostname
 affinity: {}               # instead of `spreadBy`
 topologySpreadConstraints: []
