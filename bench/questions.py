@@ -165,6 +165,7 @@ HEADLINES = (
     Headline("Single records, page cache", "small-10-page-cache", "rate"),
     Headline("Single records, synced to disk", "small-10-synced", "rate"),
     Headline("Broker's CPU, 300 records/s on 48 partitions", "ordinary-load-2-groups", "broker CPU"),
+    Headline("Bulk produce over TLS, broker's CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB"),
     Headline("Cold read of a tiered topic", "tiered-read-0-ms", "rate"),
     Headline("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second"),
     Headline("PostgreSQL capture", "capture-postgresql", "rate"),
