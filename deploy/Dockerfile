@@ -17,7 +17,7 @@ RUN ["python", "-m", "pip", "wheel", "--no-cache-dir", "--no-deps", "--wheel-dir
 FROM python:3.13-slim-bookworm
 LABEL org.opencontainers.image.title="Moldau" \
       org.opencontainers.image.description="A streaming platform that speaks the Apache Kafka protocol" \
-      org.opencontainers.image.version="0.6.0" \
+      org.opencontainers.image.version="0.7.0" \
       org.opencontainers.image.licenses="Apache-2.0"
 # The versions that everything was tested with.
 COPY requirements/dev.txt /tmp/versions.txt

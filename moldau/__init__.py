@@ -3,7 +3,7 @@
 `import moldau` must stay cheap, so everything but the version is imported on first use.
 """
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = ["Broker", "ConfigError", "KafkaError", "MoldauError", "StorageError", "__version__"]
 
