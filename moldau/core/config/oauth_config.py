@@ -18,6 +18,7 @@ from moldau.security.sasl.oauthbearer import ExpectedClaims
 
 JWKS_URL_KEY = "sasl.oauthbearer.jwks.endpoint.url"
 CALLBACK_HANDLER_KEY = "sasl.server.callback.handler.class"
+PASSWORD_USERS_KEY = "moldau.oauthbearer.password.users.allowed"
 _PACKAGE = "org.apache.kafka.common.security.oauthbearer"
 SIGNED_HANDLERS = (f"{_PACKAGE}.OAuthBearerValidatorCallbackHandler",)
 UNSIGNED_HANDLER = f"{_PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
@@ -91,6 +92,12 @@ class OAuthConfig:
         check=_prefix_problem,
         doc="A prefix, such as oidc-, for the user name of every token, so that no token can pose as a local user.",
     )
+    password_users_allowed: bool = option(
+        PASSWORD_USERS_KEY,
+        True,
+        doc="Whether a token may log in under the name of a user who has a SCRAM or PLAIN password, and so get that "
+        "user's rights.",
+    )
     tenant_claim: str = option(
         "moldau.oauthbearer.tenant.claim.name",
         "",
@@ -100,7 +107,8 @@ class OAuthConfig:
     tenant_required: bool = option(
         "moldau.oauthbearer.tenant.claim.required",
         False,
-        doc="Whether tokens without the tenant claim are rejected. Otherwise their users have no tenant.",
+        doc="Whether tokens without the tenant claim are rejected. Otherwise their users have no tenant. It has no "
+        "effect while no tenant claim is named.",
     )
     groups_claim: str = option(
         "moldau.oauthbearer.groups.claim.name",
@@ -145,8 +153,6 @@ def oauth_listener_settings(
     unsigned = config.handler == UNSIGNED_HANDLER
     if not unsigned:
         _check_url(config.keys_url, listener)
-    if config.tenant_required and not config.tenant_claim:
-        raise ConfigError(f"listener {listener} requires a tenant claim: set moldau.oauthbearer.tenant.claim.name")
     wanted = ExpectedClaims(
         config.issuer,
         config.audiences,

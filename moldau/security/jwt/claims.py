@@ -106,7 +106,9 @@ def _tenant(claims: Mapping[str, Any], wanted: ExpectedClaims) -> str | None:
     if not wanted.tenant_claim:
         return None
     tenant = _claim(claims, wanted.tenant_claim)
-    if tenant is None and not wanted.tenant_required:
+    if tenant is None:
+        if wanted.tenant_required:
+            raise InvalidToken(f"its claim {wanted.tenant_claim} is missing (moldau.oauthbearer.tenant.claim.required)")
         return ""
     if isinstance(tenant, list) and len(tenant) == 1:
         tenant = tenant[0]

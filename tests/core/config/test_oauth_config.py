@@ -20,6 +20,12 @@ MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule re
 JAAS = "listener.name.inside.oauthbearer.sasl.jaas.config"
 
 
+def test_a_required_tenant_claim_need_not_be_named() -> None:
+    bearer = sasl_settings({**BASE, "moldau.oauthbearer.tenant.claim.required": "true"}, "INSIDE").bearer
+    assert bearer is not None
+    assert (bearer.wanted.tenant_claim, bearer.wanted.tenant_required) == ("", True)
+
+
 def test_listener_specific_oauth_settings_override_general_ones() -> None:
     given = {
         **BASE,

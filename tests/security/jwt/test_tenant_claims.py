@@ -21,8 +21,13 @@ def test_tenant_and_groups_come_from_nested_and_dotted_claims() -> None:
     found = validated({"https://example.org/team": ["red"], "access": {"my.app": {"roles": ["x", "y"]}}})
     assert (found.tenant, found.groups) == ("red", {"x", "y"})
     assert (validated({}).tenant, validated({}).groups) == ("", set())
-    with pytest.raises(InvalidToken, match="one tenant"):
-        validated({}, WANTED._replace(tenant_required=True))
+
+
+def test_a_tenant_is_required_only_once_a_claim_is_named() -> None:
+    required = WANTED._replace(tenant_required=True)
+    with pytest.raises(InvalidToken, match=r"team is missing \(moldau.oauthbearer.tenant.claim.required"):
+        validated({}, required)
+    assert validated({}, required._replace(tenant_claim="")).tenant is None
 
 
 @pytest.mark.parametrize(

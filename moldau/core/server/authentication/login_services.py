@@ -45,6 +45,10 @@ class LoginServices:
         """Set up the SCRAM, delegation token and OAuth state that all connections of this node share."""
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
+        # The users whose passwords are in this node's settings. A broker does not open the controllers' listener, so
+        # its own login there is added.
+        self._configured_users = {user for sasl in configs.sasl.values() for user in sasl.plain_users}
+        self._configured_users |= {principal.removeprefix("User:") for principal in self.node_principals.values()}
         self._controller = controller
         own_logins = scram_logins(configs.given, configs.broker, configs.cluster)
         self._controller_login = own_logins.get(controller_listener(configs.broker))
@@ -80,6 +84,10 @@ class LoginServices:
         """
         login = self._controller_login
         return self.initial if self.initial is not None and login is not None and login.works(self.initial) else None
+
+    def has_password(self, image: MetadataImage, user: str) -> bool:
+        """Return whether a user has SCRAM credentials, or a PLAIN password on any listener of this node."""
+        return user in self._configured_users or scram.exists(image, user)
 
     def _report_lockout(self, image: MetadataImage, before: MetadataImage) -> None:
         """Log an error if a metadata change invalidated the SCRAM password that this node logs in with.

@@ -17,7 +17,7 @@ from moldau.client.admin import tenants, users
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
-from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, PASSWORD_USERS_KEY, UNSIGNED_HANDLER
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -55,7 +55,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def ports() -> dict[str, int]:
-    return {"SSL": free_port(), "PREFIXED": free_port()}
+    return {"SSL": free_port(), "PREFIXED": free_port(), "STRICT": free_port()}
 
 
 @pytest.fixture(scope="module")
@@ -64,9 +64,13 @@ def site(folder: Path, ports: dict[str, int]) -> Iterator[Site]:
         **OAUTH,
         **certificates.Site(folder).keys(),
         "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in {"SASL_PLAINTEXT": 0, **ports}.items()),
-        "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,PREFIXED:SASL_PLAINTEXT,SSL:SSL",
+        "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,PREFIXED:SASL_PLAINTEXT,SSL:SSL,"
+        "STRICT:SASL_PLAINTEXT",
         "listener.name.prefixed.sasl.enabled.mechanisms": "OAUTHBEARER",
         "listener.name.prefixed.moldau.oauthbearer.sub.prefix": "oidc-",
+        f"listener.name.prefixed.{PASSWORD_USERS_KEY}": "false",
+        "listener.name.strict.sasl.enabled.mechanisms": "OAUTHBEARER,SCRAM-SHA-256",
+        f"listener.name.strict.{PASSWORD_USERS_KEY}": "false",
         "ssl.client.auth": "required",
         "ssl.principal.mapping.rules": r"RULE:^CN=(.*)@.*$/$1/,RULE:^CN=(.*)\.(.*)$/$1\/$2/",
         "moldau.ssl.tenant.mapping.rules": "RULE:^CN=.*@(.*)$/$1/",
@@ -127,6 +131,42 @@ def test_a_prefixed_subject_is_no_local_user(site: Site, ports: dict[str, int]) 
         with Wire("127.0.0.1", ports["PREFIXED"]) as wire:
             assert by_bearer(wire, bearer).error_code == 0
             assert topics(wire) == seen
+
+
+@pytest.mark.parametrize(("subject", "team", "user"), [("root", None, "root"), ("admin", "red", "red/admin")])
+def test_a_token_cannot_name_a_user_with_a_password(
+    site: Site,
+    folder: Path,
+    ports: dict[str, int],
+    caplog: pytest.LogCaptureFixture,
+    subject: str,
+    team: str | None,
+    user: str,
+) -> None:
+    """Root has a PLAIN password on another listener, and red's administrator has SCRAM credentials."""
+    reason = f"the user {user} has a password, so no token may use that name ({PASSWORD_USERS_KEY}=false)"
+    with Wire("127.0.0.1", ports["STRICT"]) as wire, caplog.at_level("INFO", "moldau.server"):
+        assert reason in str(by_bearer(wire, unsigned(subject, team)).error_message)
+        assert wire.closed_by_broker()
+    assert reason in caplog.text
+    wait_until(lambda: any(reason in f.read_text() for f in (folder / "audit").iterdir()), "the reason is audited")
+
+
+def test_a_password_reserves_the_name_only_in_its_tenant_and_allows_delegation_tokens(
+    site: Site, ports: dict[str, int]
+) -> None:
+    for bearer in (unsigned("root", "red"), unsigned("admin")):
+        with Wire("127.0.0.1", ports["STRICT"]) as wire:
+            assert by_bearer(wire, bearer).error_code == 0
+    with site.wire("red/admin") as owner, Wire("127.0.0.1", ports["STRICT"]) as wire:
+        delegated = new_token(owner)
+        assert by_token(wire, delegated.token_id, delegated.hmac).error_code == 0
+
+
+def test_reauthentication_cannot_change_the_tenant(site: Site) -> None:
+    with logged_in(site, unsigned("dana", "red")) as wire:
+        assert "Cannot change principals" in str(by_bearer(wire, unsigned("dana", "blue")).error_message)
+        assert wire.closed_by_broker()
 
 
 def test_a_certificate_names_the_tenant(site: Site, folder: Path, ports: dict[str, int]) -> None:

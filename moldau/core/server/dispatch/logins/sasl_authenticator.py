@@ -20,6 +20,7 @@ from secrets import token_urlsafe
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
+from moldau.core.config.oauth_config import PASSWORD_USERS_KEY
 from moldau.core.config.sasl_config import PLAIN, SCRAM, SaslSettings
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.metadata.features import METADATA_VERSION
@@ -234,9 +235,19 @@ class SaslAuthenticator:
             return problem
         if problem := leftover_problem(self._ctx, principal):
             return problem
+        if self.dialogue.mechanism == OAUTHBEARER and (problem := self._password_user_problem(image)):
+            return problem
         if self.is_external and (problem := external_login_problem(image.tenants, principal)):
             return problem
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
+
+    def _password_user_problem(self, image: MetadataImage) -> str:
+        """Return a rejection message if the access token names a user who must log in with a password, else ""."""
+        bearer = self._settings.bearer
+        user = self.dialogue.user or ""
+        if bearer is None or bearer.config.password_users_allowed or not self._logins.has_password(image, user):
+            return ""
+        return f"the user {user} has a password, so no token may use that name ({PASSWORD_USERS_KEY}=false)"
 
     def _credential_exists(self, image: MetadataImage) -> bool:
         """Return whether the SCRAM user or delegation token of this login still exists.
