@@ -44,6 +44,7 @@ class RowFormat(Protocol):
     key_columns: Sequence[str]  # the columns that are read from the record key
     attributes: Mapping[str, str]  # the class's attribute names, by column
     columns: Mapping[str, Any]  # SQL types, by column
+    decoded: set[str]  # the columns that are read from a change event; a row has NULL in all others
     text_column: str | None  # if set, this column receives the whole value as text, regardless of the format
     schema: CachedSchema | None  # the registered schema that defines the columns
     options: tuple[object, ...]  # the settings that go into the fingerprint, besides the columns

@@ -243,6 +243,11 @@ class Comparison:
         return self.saved is None and bool(stopping) and are_versions
 
     @property
+    def tables_with_unrecorded_columns(self) -> list[Step]:
+        """The captured SQL tables in which version 0.6 may have left NULL in a column that a query reads."""
+        return list(filter(self._fields.has_unrecorded_columns, self.graph.stages))
+
+    @property
     def removed_outputs(self) -> list[str]:
         """The output topics removed by the edit. Only outputs that held a table are included."""
         tables = (topic for topic, output in self.stored.outputs.items() if output.meaning not in (None, _REMOVED))

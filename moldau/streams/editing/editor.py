@@ -8,6 +8,7 @@ fingerprints are added at the next start. If that start uses `--rebuild`, all st
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from contextlib import ExitStack
 
 from msgspec.structs import replace
@@ -15,7 +16,8 @@ from msgspec.structs import replace
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, RECREATED, Comparison
-from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
+from moldau.streams.editing.errors import KEEP_STATE, REBUILD, HistoryMissing, ProgramIsRunning, with_commands
+from moldau.streams.editing.field_edits import UNRECORDED_COLUMNS
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.held_output import check_held_output
 from moldau.streams.editing.manifest import Manifest, StoredStage
@@ -32,10 +34,11 @@ class ProgramEditor:
     """Brings a program's stored state in line with its code, before the program starts.
 
     Create the editor before any of the program's functions run, because they may change values that the fingerprints
-    include.
+    include. `commands` replaces the placeholder commands in warnings; see `with_commands`.
     """
 
-    def __init__(self, plan: ExecutionPlan) -> None:
+    def __init__(self, plan: ExecutionPlan, commands: Mapping[str, str] | None = None) -> None:
+        self._commands = commands or {}
         self.graph = ProgramGraph(plan)
         self._prints = ProgramFingerprints(self.graph)
         self.manifest = program_manifest(self.graph, self._prints)
@@ -85,6 +88,7 @@ class ProgramEditor:
         self.graph.plan.output_epochs = manifest.output_epochs
         _log_removals(first)
         self._warn_of_outputs(first, comparison, storage, keeps=keeps)
+        self._warn_of_unrecorded_columns(comparison, keeps=keeps)
         if moved := comparison.moved_inputs:
             logger.warning(
                 "the offsets of %s were set by hand. If they were moved back, the state counts records twice: repair "
@@ -120,6 +124,18 @@ class ProgramEditor:
         for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
             if len(self.graph.table_sinks(topic)) > 1:
                 logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
+
+    def _warn_of_unrecorded_columns(self, comparison: Comparison, *, keeps: bool) -> None:
+        """Warn at every start about tables that may hold a wrong NULL, until they are rebuilt or accepted."""
+        advice = (
+            f"Repair the table and its views with `{REBUILD}`. If its topic no longer has all records, send the "
+            f"connector a snapshot signal for the table. Then end this warning with `{KEEP_STATE}`"
+        )
+        if keeps:
+            advice = "That is accepted because of --keep-state, and is not reported again"
+        for table in comparison.tables_with_unrecorded_columns:
+            text = f"step {table.label!r}: {UNRECORDED_COLUMNS.reason}, so views may be wrong. {advice}"
+            logger.warning("%s", with_commands(text, self._commands))
 
     def distrust(self, storage: ProgramStorage, name: str) -> None:
         """Record that the state of step `name` and of later steps does not fit the code, and needs a rebuild.
@@ -165,6 +181,8 @@ class ProgramEditor:
 def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
     """Warn about the edits that take effect at this start although the state is not rebuilt."""
     for name, difference in comparison.at_least(Severity.FORWARD).items():
+        if difference == UNRECORDED_COLUMNS:  # this has a warning of its own
+            continue
         if keeps:
             loss = f", so {difference.loss}" if difference.severity is Severity.MEANING else ""
             logger.warning("%s: %s; it is accepted because of --keep-state%s", name, difference.reason, loss)

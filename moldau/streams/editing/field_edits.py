@@ -1,6 +1,7 @@
 """Finds how an edit of a class affects stored values.
 
-Stored rows may lack a field that was added, and the values of a removed field may be lost.
+Stored rows may lack a field that was added, and the values of a removed field may be lost. A captured SQL table stores
+only the columns that queries read, so a column counts as added when the first query begins to read it.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.merging import DeduplicationNode
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
@@ -23,6 +25,12 @@ from moldau.streams.operators.processor import processor_states
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.processor_state import InvalidState
+
+UNRECORDED_COLUMNS = Difference(
+    Severity.FORWARD,
+    "its older rows may have NULL in a column that no view read when Moldau 0.6 stored them",
+    "its older rows keep any such NULL until they change",
+)
 
 
 class ComparedProgram(Protocol):
@@ -65,6 +73,10 @@ class FieldEdits:
             return self._of_stored_state(stage, difference) or difference
         return difference
 
+    def has_unrecorded_columns(self, step: Step) -> bool:
+        """Return whether a SQL table may lack columns that no manifest names, and the user has not accepted that."""
+        return self._current.stages[step.label].unread is not None and self._lacking[step].get(ANY_FIELD) is False
+
     def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
         """Return the fields that each stateful step's rows may lack, to be stored as `Manifest.lacking`.
 
@@ -74,7 +86,7 @@ class FieldEdits:
         lacking = dict(self._lacking)
         for step in filter(lacking.get, cleared):
             kept = {} if are_rebuilt else lacking[step]
-            lacking[step] = kept | dict.fromkeys(kept.keys() & self._fields.needed_by(step), True)
+            lacking[step] = kept | dict.fromkeys(kept.keys() & {ANY_FIELD, *self._fields.needed_by(step)}, True)
         return {step.label: fields for step, fields in lacking.items() if fields}
 
     def _ignore_unused_fields(self) -> None:
@@ -115,9 +127,11 @@ class FieldEdits:
             return {}
         if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
             return {ANY_FIELD: True}  # any field may be missing, because an earlier release did not record them
-        rows = zip(old.rows, new.rows, strict=False)
-        gained = {path: False for was, now in rows if was.keys() - {ANY_FIELD} for path in now if path not in was}
-        declared = {ANY_FIELD}.union(*new.rows)
+        rows = zip(old.filled_fields, new.filled_fields, strict=False)
+        gained = {path: False for was, now in rows if was - {ANY_FIELD} for path in sorted(now - was)}
+        if old.unread is None and new.unread is not None and self._may_have_read_fewer_columns(step):
+            gained[ANY_FIELD] = False
+        declared = {ANY_FIELD}.union(*new.filled_fields)
         earlier = self._stored.lacking.get(step.label, {})
         lacking = {path: earlier[path] for path in earlier if path in declared} | gained
         # These steps only buffer their input records, and do not keep them as state.
@@ -131,6 +145,21 @@ class FieldEdits:
             return lacking
         return {path: lacking[path] for path in lacking if path in held}
 
+    def _may_have_read_fewer_columns(self, table: Step) -> bool:
+        """Return whether a table that version 0.6 has stored may lack columns that its queries read now.
+
+        That version did not record which columns it decoded. But they are part of the table's `logic` fingerprint, so
+        nothing is missing if every version of the program has had the current fingerprint.
+        """
+        assert isinstance(table.what, CapturedRowsNode)
+        if table.what.topic not in self._storage.pinned_topics():
+            return False  # a table with declared columns decodes all of them
+        if (history := self._storage.manifest_history()) is None:
+            return True
+        current = self._current.stages[table.label]
+        versions = (stage for manifest in history for stage in manifest.stages.values())
+        return any(stage.topics == current.topics and stage.logic != current.logic for stage in versions)
+
     def _of_rows(self, step: Step, difference: Difference | None) -> Difference | None:
         """Check whether a step's stored rows lack fields after an edit.
 
@@ -143,10 +172,14 @@ class FieldEdits:
             rows = "its stored rows" if step.is_table else "its waiting or stored records"
             reason = f"{rows} may lack the field {needed}"
             loss = f"{rows} get the default of {needed} instead of their own value"
+            if self._current.stages[step.label].unread is not None:
+                loss = f"{rows} have NULL in {needed} until they change, or until a snapshot reads them again"
             loss += "" if step.is_table else ", or fail if there is no default"
             return Difference(Severity.MEANING, reason, loss).including(difference)
         if difference not in (None, MIXED) or not step.is_table:
             return difference
+        if self.has_unrecorded_columns(step):
+            return UNRECORDED_COLUMNS
         if gained := ", ".join(sorted(lacking.difference(self._stored.lacking.get(step.label, ())))):
             return Difference(Severity.FORWARD, f"it stores the new field {gained}; older rows may show its default")
         # Mark rows with missing fields as outdated, so that a later rebuild reads them again.

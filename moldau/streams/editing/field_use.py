@@ -136,6 +136,15 @@ class FieldUse:
             return [self._fields(stage.value)]
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
 
+    def unread_by(self, stage: Step) -> list[str] | None:
+        """Return the fields that a SQL table of change events stores as NULL. Return None for any other step.
+
+        A table that takes its columns from a capture connector decodes only those that some query reads.
+        """
+        if not isinstance(stage.what, CapturedRowsNode) or (form := _declared_table(stage.value.type)) is None:
+            return None
+        return sorted(name for column, name in form.attributes.items() if column not in form.decoded)
+
     def needed_by(self, stage: Step) -> set[str]:
         """Return the paths of the stored fields needed by a stage (a stateful step).
 

@@ -136,6 +136,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         used = program.used_by([step], names)
         stored.used = used.stage(stage).meaning, used.logic(step)
         stored.rows = [{field.path: field.fingerprint for field in row} for row in program.fields.stored_by(step)]
+        stored.unread = program.fields.unread_by(step)
         if step.label in graph.plan.sql_texts:
             stored.query = query_fingerprint(graph.plan.sql_texts[step.label])
         if step.label in graph.plan.sql_stages:

@@ -34,6 +34,8 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         columns: For a SQL operator, the columns of the rows that it takes and emits.
         used: Variants of `meaning` and `logic` that cover only the fields that this step or earlier steps use.
         rows: For each input, a mapping from each field's path to the field's fingerprint.
+        unread: For a SQL table of change events, the fields in `rows` that it does not decode, and so stores as NULL.
+            None for other steps, and in the manifests of version 0.6 and earlier.
         dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
         layout: For an aggregation, where its rows store each column. Needed to read them after a column edit.
     """
@@ -49,8 +51,14 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     columns: list[list[str]] = []
     used: tuple[str, str] = ("", "")
     rows: list[dict[str, str]] = []
+    unread: list[str] | None = None
     dropped_fields: list[str] = []
     layout: ColumnLayout = UNEDITED
+
+    @property
+    def filled_fields(self) -> list[set[str]]:
+        """For each input, the paths of the fields whose values this step stores."""
+        return [row.keys() - set(self.unread or ()) for row in self.rows]
 
     def lacks(self, fields: list[str] | None) -> bool:
         """Return whether this step is a join of streams whose state lacks any of `fields`.
@@ -119,7 +127,7 @@ class Manifest(msgspec.Struct):
     skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
     names: dict[str, str] = {}  # the stored name of each stage, if it differs from the current name
     # For each stage, the fields that its stored rows may lack. A field maps to True if the user has agreed to use its
-    # default for these rows.
+    # default for these rows. The field "*" says that it is unknown which fields they lack.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
     # These changelogs in `sent` were added to an existing program, so they lack its older results.

@@ -43,6 +43,12 @@ class MemoryStorage:
     def save(self, manifest: Manifest) -> None:
         self.stored = manifest
 
+    def manifest_history(self) -> list[Manifest] | None:
+        return None
+
+    def pinned_topics(self) -> set[str]:
+        return set()
+
     def routed_topics(self) -> set[str]:
         return self.routes
 

@@ -54,6 +54,12 @@ class ProgramStorage(Protocol):
 
     def save(self, manifest: Manifest) -> None: ...
 
+    def manifest_history(self) -> list[Manifest] | None:
+        """Return every manifest that the program has stored, or None if compaction may have removed one."""
+
+    def pinned_topics(self) -> set[str]:
+        """Return the topics whose columns some version of the program has taken from a capture connector."""
+
     def routed_topics(self) -> set[str]:
         """Return the undeclared output topics that the program has used so far.
 

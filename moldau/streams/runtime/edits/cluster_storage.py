@@ -87,6 +87,12 @@ class ClusterStorage:
             self._lock.check()
         self.manifests.save(manifest, is_vital=self._is_exclusive)
 
+    def manifest_history(self) -> list[Manifest] | None:
+        return self.manifests.history()
+
+    def pinned_topics(self) -> set[str]:
+        return set(self.manifests.pinned_columns)
+
     def routed_topics(self) -> set[str]:
         return self.manifests.routes
 

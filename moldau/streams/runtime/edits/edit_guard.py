@@ -65,7 +65,7 @@ class EditGuard:
     def __init__(self, program: ProgramContext, policy: EditPolicy) -> None:
         self._program = program
         self._policy = policy
-        self._editor = ProgramEditor(program.plan)
+        self._editor = ProgramEditor(program.plan, policy.commands)
         self._mode = policy.mode
         self._rebuilds = 0
         # The program has recovered from all forced failovers to a mirror, up to this leader epoch.

@@ -88,10 +88,28 @@ class ManifestTopic:
                     self.pinned_columns[record.key.removeprefix(_COLUMNS).decode()] = record.value
                 elif record.key == _IDLE:
                     self.idle_digest = record.value
-        if manifest is not None and manifest.startswith(_GZIP_MAGIC):
+        return None if manifest is None else self._decoded(manifest)
+
+    def history(self) -> list[Manifest] | None:
+        """Return every manifest that was ever stored, oldest first, or None if one may be missing.
+
+        A gap in the offsets before a manifest may be an earlier manifest that compaction has removed.
+        """
+        manifests = []
+        with BulkReader(self._connection, max_wait_ms=10) as reader:
+            for number, (_, record) in enumerate(reader.whole_topic(self.name, _TIMEOUT_S, with_open=True)):
+                if record.key == MANIFEST_KEY:
+                    if record.offset != number or record.value is None:
+                        return None
+                    manifests.append(record.value)
+        return list(map(self._decoded, manifests))
+
+    def _decoded(self, manifest: bytes) -> Manifest:
+        """Decode the value of a manifest's record. Raise ConfigError if it is invalid."""
+        if manifest.startswith(_GZIP_MAGIC):
             manifest = gzip.decompress(manifest)
         try:
-            return None if manifest is None else decode_manifest(manifest)
+            return decode_manifest(manifest)
         except msgspec.DecodeError as error:
             raise ConfigError(f"topic {self.name} has no valid manifest ({error}): delete that topic") from None
 

@@ -246,6 +246,8 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     if isinstance(what, StoredAggregationNode | DynamicWindowNode):
         return _grouped_table(plan, plan.repartition, what.aggregation.group, columns)
     place = what.name, plan.changelog, plan.repartition, True
+    if (form := row_format(plan.step.value.type)) is not None:
+        columns = {column: kind for column, kind in columns.items() if column in form.decoded}
     if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
         return QueriedTable(*place, [FieldType.STR], [], columns, has_number_keys=has_number_keys(plan.step))
     return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None

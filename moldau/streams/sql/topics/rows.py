@@ -262,8 +262,9 @@ class SqlRows:
         ]
 
     def queried(self, row: Any) -> dict[str, Any]:
-        """Return a row as a dict of Python values, as queries show it."""
-        return self._written(row, self._python_writers)
+        """Return a row as a dict of Python values, as queries show it. Leave out the columns that are not decoded."""
+        fields = self._written(row, self._python_writers)
+        return {column: value for column, value in fields.items() if column in self.decoded}
 
     def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
         """Return the Struct for writing a format other than JSON, and a function that converts a row to it."""

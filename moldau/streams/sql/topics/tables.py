@@ -135,7 +135,9 @@ class DeclaredTable:
         if not stored or not self.primary_key:
             self.rows.significant = self.computed.with_inputs({*self.primary_key, *filter(None, [self.time_column])})
         if self._captured:
-            self.rows.decoded = set(self.rows.significant)  # a migration of an unused column must not stop the program
+            # A migration of an unused column must not stop the program, so only used columns are decoded. The manifest
+            # lists the others, and `FieldEdits` notices when a query begins to read one.
+            self.rows.decoded = set(self.rows.significant)
             self.hidden_columns |= {name: self.columns.pop(name) for name in self._captured.added}
 
     def _add_computed(self, computed: list[ColumnDeclaration], order: list[str], scalars: Scalars) -> None:
