@@ -54,6 +54,7 @@ PROBES = {
     "view_rows": Probe("essential", allows_additions=False),
     "view_topics": Probe("external", allows_additions=False),
     "sink_tables": Probe("external", allows_additions=False, servers=_database_servers),
+    "sql_port": Probe("external", allows_additions=False),
     "commands": Probe("external", allows_additions=True),
 }
 

@@ -15,12 +15,4 @@ class Correction(NamedTuple):
     reason: str
 
 
-CORRECTIONS: list[Correction] = [
-    Correction(
-        "8e0d02014",
-        "docs/streams/running.md",
-        "(through pages-per-page-repartition, state in",
-        "(in memory, or between processes through pages-per-page-repartition)\n   │ (state in",
-        "`describe` says that rows bypass the topic inside a process.",
-    ),
-]
+CORRECTIONS: list[Correction] = []

@@ -4,8 +4,6 @@ import os
 import re
 import shlex
 import shutil
-import subprocess
-import sys
 from contextlib import contextmanager
 from decimal import Decimal
 from pathlib import Path
@@ -15,7 +13,7 @@ from confluent_kafka import Producer
 from moldau.testing import ThreadedBroker
 from tests.compatibility.exact_json import decode
 from tests.compatibility.inputs.shop import START_MS
-from tests.compatibility.probes.harness import INPUTS, moldau, run_command
+from tests.compatibility.probes.harness import INPUTS, moldau, run_command, running_up
 from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 
@@ -38,20 +36,11 @@ def running_platform():
     """Run `moldau up` in this folder, and point all commands at its servers."""
     shutil.copytree(INPUTS / "platform", ".", dirs_exist_ok=True)
     os.environ["METRICS"] = f"127.0.0.1:{free_port()}"
-    log = Path("up.log")
-    with log.open("w") as output:
-        process = subprocess.Popen([sys.executable, "-m", "moldau", "up"], stdout=output, stderr=output)
-    try:
-        wait_until(lambda: re.search("^ready: ", log.read_text(), re.MULTILINE) or process.poll() is not None)
-        assert process.poll() is None, log.read_text()
-        addresses = decode(Path(".moldau/addresses.json").read_text())
+    with running_up() as addresses:
         for part in ("bootstrap", "registry", "connect"):
             os.environ[f"MOLDAU_{part.upper()}"] = addresses[part]
         os.environ["MOLDAU_COMMAND_CONFIG"] = "operator.properties"
         yield
-    finally:
-        process.terminate()
-        process.wait()
 
 
 def produce_records():

@@ -1,7 +1,10 @@
-"""What several probes need: their inputs, a broker, and the command line."""
+"""What several probes need: their inputs, a broker, a platform, and the command line."""
 
 import json
 import os
+import re
+import subprocess
+import sys
 import tempfile
 from contextlib import closing, contextmanager, redirect_stdout
 from pathlib import Path
@@ -10,6 +13,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 
 from moldau import testing
 from moldau.cli.main import run
+from tests.support.waiting import wait_until
 
 INPUTS = Path(__file__).parent.parent / "inputs"
 
@@ -26,6 +30,21 @@ def running_broker():
     with testing.ThreadedBroker(config=config) as broker:
         os.environ["MOLDAU_BOOTSTRAP"] = broker.bootstrap_servers
         yield broker
+
+
+@contextmanager
+def running_up():
+    """Run `moldau up` in this folder, and yield the addresses of its parts."""
+    log = Path("up.log")
+    with log.open("w") as output:
+        process = subprocess.Popen([sys.executable, "-m", "moldau", "up"], stdout=output, stderr=output)
+    try:
+        wait_until(lambda: re.search("^ready: ", log.read_text(), re.MULTILINE) or process.poll() is not None)
+        assert process.poll() is None, log.read_text()
+        yield json.loads(Path(".moldau/addresses.json").read_text())
+    finally:
+        process.terminate()
+        process.wait()
 
 
 def run_command(arguments):

@@ -1,4 +1,4 @@
-"""Observes the tables that SQL sinks create in SQLite, PostgreSQL and MariaDB, and the rows that they store.
+"""Observes the tables that sinks create in SQLite, PostgreSQL, MariaDB and Iceberg, and the rows that they store.
 
 MariaDB stands for the sink's MySQL dialect. The sinks are in `inputs/sinks.toml`.
 """
@@ -13,12 +13,14 @@ from urllib.parse import urlsplit
 import psycopg
 import pymysql
 from confluent_kafka import Producer
+from pyiceberg.catalog import load_catalog
 
 from tests.compatibility.exact_json import encode
 from tests.compatibility.inputs import shop
 from tests.compatibility.probes.harness import INPUTS, moldau, run_connectors, running_broker
 
 SCENARIO = tomllib.loads((INPUTS / "sinks.toml").read_text())
+CATALOG = "sqlite:///catalog.db"
 
 # Each query returns the table, name, type, NOT NULL, default and place in the primary key of every column.
 COLUMN_QUERIES = {
@@ -88,19 +90,52 @@ def read_tables(dialect, connection):
     return dict(sorted(tables.items()))
 
 
+def iceberg_table(topic):
+    return f"lake.{topic.replace('.', '_')}"
+
+
+def iceberg_sinks():
+    common = {
+        "connector.class": "IcebergSink",
+        "iceberg.catalog.uri": CATALOG,
+        "iceberg.catalog.warehouse": "warehouse",
+        "iceberg.tables.auto-create-enabled": "true",
+    }
+    return {
+        f"iceberg-{topic}": {**common, "topics": topic, "iceberg.tables": iceberg_table(topic), **settings}
+        for topic, settings in SCENARIO["iceberg"].items()
+    }
+
+
+def described_iceberg_table(table):
+    """Return the columns, partitions and rows of an Iceberg table. Its properties are private."""
+    rows = table.scan().to_arrow().to_pylist()
+    return {
+        "format": table.format_version,
+        "columns": [str(field) for field in table.schema().fields],
+        "partitions": [str(field) for field in table.spec().fields],
+        "rows": sorted((list(row.values()) for row in rows), key=encode),
+    }
+
+
+def read_iceberg_tables():
+    with load_catalog("iceberg", uri=CATALOG) as catalog:
+        tables = {topic: catalog.load_table(iceberg_table(topic)) for topic in SCENARIO["iceberg"]}
+        return {topic: described_iceberg_table(table) for topic, table in tables.items()}
+
+
 def observe(postgresql_url, mysql_url):
     urls = {"sqlite": "sqlite:copy.db", "postgresql": postgresql_url, "mysql": f"{mysql_url}?useSSL=false"}
+    sql_sinks = {
+        f"{dialect}-{name}": {"connector.class": "JdbcSink", "connection.url": f"jdbc:{url}", **settings}
+        for dialect, url in urls.items()
+        for name, settings in SCENARIO["sinks"].items()
+    }
     with running_broker() as broker:
         produce_records(broker)
         run_views()
         run_sources(postgresql_url)
-        run_connectors(
-            {
-                f"{dialect}-{name}": {"connector.class": "JdbcSink", "connection.url": f"jdbc:{url}", **settings}
-                for dialect, url in urls.items()
-                for name, settings in SCENARIO["sinks"].items()
-            }
-        )
+        run_connectors(sql_sinks | iceberg_sinks())
     mysql = urlsplit(mysql_url)
     connections = {
         "sqlite": sqlite3.connect("copy.db"),
@@ -109,4 +144,5 @@ def observe(postgresql_url, mysql_url):
             host=mysql.hostname, port=mysql.port, user=mysql.username, database=mysql.path[1:], sql_mode="ANSI_QUOTES"
         ),
     }
-    return {dialect: read_tables(dialect, connection) for dialect, connection in connections.items()}
+    tables = {dialect: read_tables(dialect, connection) for dialect, connection in connections.items()}
+    return tables | {"iceberg": read_iceberg_tables()}

@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.support import requirements
 
 REPOSITORY = Path(__file__).parents[3]
-RELEASES = ("e63c651", "e7dcdba1", "bfc23334", "02a73a0ec", "8e0d02014")
+RELEASES = ("e63c651", "e7dcdba1", "bfc23334", "02a73a0ec", "8e0d02014", "af202eb6b")
 
 
 def source_of(commit: str, directory: Path, *folders: str) -> Path:
