@@ -7,6 +7,8 @@ from pathlib import Path
 
 # The samples get older, and Kafka's default would expire their groups' offsets after a week.
 KEEP_OFFSETS = {"offsets.retention.minutes": "100000000"}
+# Some internal topics have a retention of their own, so the broker must not apply any during a test.
+KEEP_RECORDS = {"log.initial.task.delay.ms": "86400000"}
 
 
 def unpack_sample(archive: Path, directory: Path) -> None:
