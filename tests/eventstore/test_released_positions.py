@@ -14,7 +14,7 @@ from moldau.eventstore import Position, ProcessManager, Projection, Store, Subsc
 from tests.streams.brokers import small_broker
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 
 # The sample has fingerprints of this table and its handler, so they must not be edited.

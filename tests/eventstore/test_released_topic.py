@@ -10,7 +10,7 @@ from moldau.eventstore import Conflict, Decider, Store
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.samples import unpack_sample
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 
 class Opened(msgspec.Struct, frozen=True, tag="account-opened"):

@@ -34,7 +34,7 @@ from tests.support.apps.fake_search import FakeSearch
 from tests.support.apps.iceberg_lake import Lake, s3_properties
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database
 from tests.support.apps.postgresql import PostgreSQL
-from tests.support.apps.released_examples import Version, examples_of, has_changed_since, versions_of
+from tests.support.apps.released_examples import Version, examples_of, versions_of
 from tests.support.apps.s3_server import ACCESS_KEY, BUCKET, SECRET_KEY, S3Server, client_for, download
 from tests.support.apps.web_server import WebServer
 from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY
@@ -45,7 +45,7 @@ from tests.support.requirements import need, unavailable
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(900), pytest.mark.old_defaults]
 
 PATIENCE_S = 120
 
@@ -360,11 +360,10 @@ def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: 
 
 
 @pytest.mark.parametrize("example", examples_of(RELEASES[-1]))
-def test_an_example_of_the_last_release_is_unchanged_or_runs_from_scratch(tmp_path: Path, example: str) -> None:
-    """Today's package takes both parts of the scenario. An unchanged example runs in its own test file instead."""
-    if has_changed_since(RELEASES[-1], example):
-        _, today = versions_of(RELEASES[-1], example, tmp_path)
-        scenario_of(RELEASES[-1], example)(copy(today), today, tmp_path)
+def test_an_example_of_the_last_release_runs_from_scratch(tmp_path: Path, example: str) -> None:
+    """Today's package takes both parts of the scenario. The example's own test covers only the newest defaults."""
+    _, today = versions_of(RELEASES[-1], example, tmp_path)
+    scenario_of(RELEASES[-1], example)(copy(today), today, tmp_path)
 
 
 def test_each_of_todays_examples_has_a_scenario_and_a_test_in_test_all() -> None:

@@ -23,7 +23,7 @@ from tests.support.public_objects import MODULES, PACKAGES, exported
 from tests.test_docstrings import run_example
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT
 
-pytestmark = pytest.mark.external
+pytestmark = [pytest.mark.external, pytest.mark.old_defaults]
 
 RELEASE = RELEASES[-1]
 
@@ -99,33 +99,40 @@ def test_the_released_samples_are_unchanged_or_run_as_shown(released_root, today
         assert done.returncode == 0, f"{advice}\n{done.stdout}"
 
 
+def test_a_page_does_not_inherit_the_defaults_of_the_tests(tmp_path, monkeypatch):
+    """Otherwise, the run of today's page could not count for the released one."""
+    monkeypatch.setenv("MOLDAU_DEFAULTS", "0.7")
+    page = tmp_path / "page.md"
+    page.write_text("```console\n$ echo ${MOLDAU_DEFAULTS:-none}\nnone\n```\n")
+    done = follow(page)
+    assert done.returncode == 0, done.stdout
+
+
 def docstrings_with_examples(folder):
-    """Return the docstrings below a folder that have examples, by the code and output of those examples."""
-    docstrings = {}
+    """Return the docstrings below a folder that have examples."""
+    docstrings = []
     sources = (path.read_text() for path in sorted(folder.rglob("*.py")))
     for node in (node for source in sources if ">>>" in source for node in ast.walk(ast.parse(source))):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
             docstring = ast.get_docstring(node) or ""
-            if examples := doctest.DocTestParser().get_examples(docstring):
-                docstrings[tuple((example.source, example.want) for example in examples)] = docstring
+            if doctest.DocTestParser().get_examples(docstring):
+                docstrings.append(docstring)
     return docstrings
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_the_released_examples_of_the_reference_are_unchanged_or_run_as_shown(released_root, package):
-    """The reference is generated from docstrings. `tests/test_docstrings.py` runs today's examples."""
+def test_the_released_examples_of_the_reference_run_as_shown(released_root, package):
+    """The reference is generated from docstrings. `tests/test_docstrings.py` covers only the newest defaults."""
     folder = package.replace(".", "/")
     released = docstrings_with_examples(released_root / folder)
     assert released
-    if released.keys() <= docstrings_with_examples(ROOT / folder).keys():
-        return
     shared = {"__name__": __name__}
     for module in (importlib.import_module(name) for name in MODULES if name.startswith(package)):
         shared |= {name: getattr(module, name) for name in exported(module)}
     # The other examples use what the package's docstring defines.
     introduction = ast.get_docstring(ast.parse((released_root / folder / "__init__.py").read_text()))
     reports = [run_example(package, introduction, shared)]
-    reports += [run_example(package, text, dict(shared)) for text in released.values() if text != introduction]
+    reports += [run_example(package, text, dict(shared)) for text in released if text != introduction]
     assert not any(reports), "".join(reports)
 
 

@@ -196,6 +196,7 @@ def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsy
 
 
 @pytest.mark.external  # git provides the earlier release
+@pytest.mark.old_defaults
 def test_a_leader_of_an_earlier_release_does_not_make_its_followers_delete_remote_records(tmp_path, folder, capsys):
     settings = tiered_settings(folder)
     with Cluster(tmp_path, settings) as cluster:

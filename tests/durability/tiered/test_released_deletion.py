@@ -15,7 +15,7 @@ from tests.support.samples import unpack_sample
 from tests.support.waiting import wait_until
 from tests.support.workloads.tiered_topic import QUICK_STAMPS, TieredTopic, objects, tiered_settings
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 SAMPLE_TAKEN_MS = 1_798_836_949_000
 

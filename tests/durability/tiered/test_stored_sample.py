@@ -16,7 +16,7 @@ from tests.support.brokers.ports import refusing_port
 from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.workloads.tiered_topic import TieredTopic, tiered_settings
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 SAMPLE = Path(__file__).with_name("format_1.tar.xz")
 KEYS = {"moldau.remote.storage.keys": f"sample:{base64.b64encode(bytes(32)).decode()}"}

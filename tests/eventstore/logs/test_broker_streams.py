@@ -218,6 +218,7 @@ def test_a_throttled_read_is_repeated(store_broker: InProcessBroker) -> None:
 
 
 @pytest.mark.external
+@pytest.mark.old_defaults
 def test_an_earlier_release_is_read_through_a_local_copy_until_it_is_upgraded(tmp_path: Path) -> None:
     broker = MoldauBroker(tmp_path / "broker")
     broker.source, upgraded = source_of("e7dcdba1", tmp_path), ThreadedBroker.like(broker)

@@ -194,6 +194,7 @@ def test_a_missing_right_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.external
+@pytest.mark.old_defaults
 def test_an_earlier_broker_takes_commands_but_no_transactions(tmp_path: Path) -> None:
     idle: Decider[None, int] = Decider(int, lambda *_: [], BALANCE.evolve)
 

@@ -10,7 +10,7 @@ from tests.eventstore.privacy.test_forgetting import MASK, Opened, secrets_in
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.samples import unpack_sample
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 
 @pytest.mark.parametrize(("database", "subjects"), [("keys.db", {"ann"}), ("keys_before.db", {"ann", "bob"})])

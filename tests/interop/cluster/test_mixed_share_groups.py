@@ -168,6 +168,7 @@ def test_the_leader_and_both_coordinators_move_between_kafka_and_moldau(tmp_path
 
 @pytest.mark.external
 @pytest.mark.parametrize("nodes", [1, *only_in_prove(3)])
+@pytest.mark.old_defaults
 def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_path, nodes):
     def restart(id, node):
         assert cluster.nodes[id].stop() == 0

@@ -40,6 +40,7 @@ def second_moldau_node(directory: Path, nodes: Nodes) -> MoldauBroker:
 
 @pytest.mark.external
 @pytest.mark.parametrize("kind", ["apache-kafka", *only_in_prove("earlier-release")])
+@pytest.mark.old_defaults
 def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: Path, kind: str) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=False)

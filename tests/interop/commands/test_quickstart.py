@@ -53,6 +53,7 @@ def in_topic(data_dir: Path) -> list[bytes]:
 
 
 @pytest.mark.essential
+@pytest.mark.old_defaults
 def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
     """It was made by release 0.1, which read five lines of app.log and was killed when three were counted.
 

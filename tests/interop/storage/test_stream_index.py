@@ -73,6 +73,7 @@ def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> Non
 
 
 @pytest.mark.external
+@pytest.mark.old_defaults
 def test_an_earlier_release_takes_turns_on_a_directory(tmp_path: Path) -> None:
     earlier = MoldauBroker(tmp_path)
     earlier.source, current = source_of("e7dcdba1", tmp_path), ThreadedBroker.like(earlier)

@@ -29,7 +29,7 @@ from tests.support.workloads.producer_load import (
     read_all,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.old_defaults]
 
 ONE_NODE = "e63c651"
 CLUSTER = "549e2db"

@@ -199,6 +199,7 @@ def test_commits_stay_right_through_kills_and_rebalances(group: Group, steps: st
     result(checked_commits=group.finish().checked_writes)
 
 
+@pytest.mark.old_defaults
 def test_commits_are_right_once_a_process_of_0_5_has_left(group: Group, tmp_path: Path, result) -> None:
     old = group.start(source_of(RELEASE_0_5, tmp_path))
     group.work(20, 8)

@@ -26,7 +26,7 @@ from tests.support.apps.connect_cluster import committed_records, committed_valu
 from tests.support.clients.producing import ProducerRecord, produce
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 SAMPLE = Path(__file__).with_name("program_8e0d02014.tar.xz")
 # The sample has the program's fingerprints, so the program must not be edited.

@@ -22,7 +22,7 @@ from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.external
+pytestmark = [pytest.mark.external, pytest.mark.old_defaults]
 
 SIZES = {"customers": 200, "orders": 3000}
 PROGRAM = '''

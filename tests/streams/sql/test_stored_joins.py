@@ -57,6 +57,7 @@ def test_python_steps_follow_a_query_that_returns_to_the_order_of_from(monkeypat
         ),
     ],
 )
+@pytest.mark.old_defaults
 def test_a_view_of_version_0_4_keeps_its_cross_product_until_everything_is_rebuilt(tmp_path, starts):
     (tmp_path / "shop.sql").write_text(f"{TABLES}CREATE MATERIALIZED VIEW v AS {QUERY}")
 

@@ -14,6 +14,8 @@ from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshot
 from tests.streams.state.test_snapshot_manager import unchanged
 from tests.support.samples import unpack_sample
 
+pytestmark = pytest.mark.old_defaults
+
 TAKEN_MS = 1_700_000_000_000
 TOPIC_ID = b"i" * 16
 

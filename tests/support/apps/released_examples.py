@@ -80,14 +80,6 @@ def examples_of(release: str) -> list[str]:
     return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True).stdout.splitlines()
 
 
-def has_changed_since(release: str, example: str) -> bool:
-    """Return whether today's files of an example differ from the release's. Markdown files do not count."""
-    paths = [f"examples/{example}", ":!*.md"]
-    if (REPOSITORY / "examples" / example / "run.py").exists():
-        paths.append(":(glob)examples/*.py")  # the modules that those scripts share
-    return subprocess.run(["git", "diff", "--quiet", release, "--", *paths], cwd=REPOSITORY).returncode != 0
-
-
 def versions_of(release: str, example: str, directory: Path) -> tuple[Version, Version]:
     """The release's package and today's, both for the release's files of the example."""
     source = source_of(release, directory, "examples")

@@ -16,7 +16,7 @@ from tests.streams.brokers import small_broker
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 SAMPLE = Path(__file__).with_name("sink_8e0d02014.tar.xz")
 TIMESTAMP_MS = 1_700_000_000_000

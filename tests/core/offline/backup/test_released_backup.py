@@ -10,7 +10,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 from tests.support.workloads.producer_load import committed_offsets, read_all
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 
 def test_a_backup_of_0_2_is_restored(tmp_path):

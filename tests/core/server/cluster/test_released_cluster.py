@@ -9,7 +9,7 @@ from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.samples import KEEP_OFFSETS, unpack_sample
 from tests.support.workloads.producer_load import committed_offsets, read_all
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 
 def test_a_cluster_of_0_2_continues(tmp_path):

@@ -17,7 +17,7 @@ from tests.support.samples import KEEP_OFFSETS, unpack_sample
 from tests.support.waiting import wait_until
 from tests.support.workloads.producer_load import committed_offsets, read_all
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]
 
 STORED_ADDRESS = "source.invalid:9092"
 SETTINGS = {
