@@ -126,7 +126,7 @@ class IcebergSettings(Connector):
         int,
         None,
         least=1,
-        doc="The age at which the sink expires its own snapshots. By default, it keeps them.",
+        doc="The age from which the sink's snapshots expire, oldest first. By default, they are kept.",
     )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:

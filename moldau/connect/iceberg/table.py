@@ -3,13 +3,15 @@
 Exactly-once delivery rests on two rules. A commit is built only on a version of the table that has the positions from
 which the task has read. And each change of positions adds a snapshot, which the catalog accepts only if the main branch
 has not moved since that version. Of two commits that start at the same position, at most one can therefore succeed.
+
+No error proves that a commit was not applied. Files are deleted only after the catalog has confirmed a commit.
 """
 
 from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -19,11 +21,14 @@ from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PARTITION_FIELD_ID_START, PartitionField, PartitionSpec
 from pyiceberg.schema import Schema, index_by_id
 from pyiceberg.table import Table, TableProperties
+from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.transforms import parse_transform
 from pyiceberg.types import IcebergType
 from sqlalchemy.exc import OperationalError
 
 from moldau.connect.batching import TargetUnavailable
+from moldau.connect.iceberg.deferred_deletes import deferred_deletes
+from moldau.connect.iceberg.history import WRITER, cut_off_snapshots, plan_expiry, retention_property
 from moldau.connect.iceberg.positions import Positions, as_properties, read_positions
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.iceberg.timed_calls import TimedCalls, TimedCatalog
@@ -31,7 +36,6 @@ from moldau.core.base.errors import ConfigError, MoldauError
 
 logger = logging.getLogger("moldau.connect")
 
-_WRITER = "moldau.connector"  # the entry of a snapshot's summary that names the connector
 _ATTEMPTS = 5  # After this many conflicts with other writers, the worker waits before the next attempt.
 _TRANSIENT = (
     OSError,
@@ -45,6 +49,14 @@ _NEW_TABLE = {
     TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED: "true",
     TableProperties.MANIFEST_MERGE_ENABLED: "true",
 }
+_BLOCKED = (
+    "the expiry of table %s stops at %s. Later snapshots stay too, because a gap in the history is unsafe. "
+    "Remove that tag or branch, or let another tool expire the snapshots"
+)
+_GAP = (
+    "the history of table %s may have a gap after snapshot %d. If Iceberg's Java library before 1.10 expires that "
+    "snapshot or an earlier one, it can delete current rows. Expire them with a later version, or with pyiceberg"
+)
 
 
 class TableChanged(MoldauError):
@@ -82,6 +94,8 @@ class SinkTable:
         self._settings = settings
         self._name = settings.table_name
         self.loaded: Table | None = None
+        self._reported_obstacle = ""
+        self._has_reported_gap = False
         calls = TimedCalls(settings.catalog_timeout_ms)
         try:
             catalog = calls.call(load_catalog, settings.catalog_name, **settings.catalog_properties)
@@ -155,18 +169,20 @@ class SinkTable:
 
     def commit(self, commit: Commit) -> None:
         """Append the files and store the positions, atomically. After any error, the call can safely be repeated."""
+        leftovers: set[str] = set()
         for _ in range(_ATTEMPTS - 1):
             with suppress(exceptions.CommitFailedException):
-                self._try_commit(commit)
+                self._try_commit(commit, leftovers)
                 return
-        self._try_commit(commit)
+        self._try_commit(commit, leftovers)
 
-    def _try_commit(self, commit: Commit) -> None:
+    def _try_commit(self, commit: Commit, leftovers: set[str]) -> None:
+        """Commit on the table's latest version. `leftovers` collects the files that pyiceberg considers unused."""
         self.refresh()
         table = self.current
         stored = self.positions
         if commit.after.items() <= stored.items():
-            return  # An earlier attempt has succeeded, but its response was lost.
+            return  # An earlier attempt has succeeded despite its error, so `leftovers` may have files in use.
         for place in commit.after:
             if stored.get(place) != commit.before.get(place):
                 raise TableChanged(
@@ -183,31 +199,59 @@ class SinkTable:
         # pyiceberg would retry on a newer version without the checks above. This changes only our copy of the table.
         properties = table.properties | {TableProperties.COMMIT_NUM_RETRIES: "0"}
         table.metadata = table.metadata.model_copy(update={"properties": properties})
-        with table.transaction() as transaction:
-            with transaction.update_snapshot({_WRITER: self._settings.name}).merge_append() as append:
+        with deferred_deletes(table, leftovers), table.transaction() as transaction:
+            with transaction.update_snapshot({WRITER: self._settings.name}).merge_append() as append:
                 for file in commit.files:
                     append.append_data_file(file)
             transaction.set_properties(as_properties(stored | commit.after, self._settings.name))
+            retention = retention_property(self._settings.name)
+            if self._settings.retention_ms is not None:
+                transaction.set_properties({retention: str(self._settings.retention_ms)})
+            elif retention in properties:
+                transaction.remove_properties(retention)
+        # All attempts started at the same positions. This one has succeeded, so no other one has or ever will.
+        self._delete(leftovers)
 
-    def expire_snapshots(self, before_ms: int) -> int:
-        """Expire this connector's older snapshots, and return their number. A failure is only logged.
+    def expire_snapshots(self, now_ms: int) -> int:
+        """Expire the oldest snapshots whose retention has ended, and return their number. A failure is only logged.
 
         The manifests that no other snapshot uses are deleted. Data files are never deleted.
         """
         table = self.current
-        named = {ref.snapshot_id for ref in table.refs().values()}
-        own = [each for each in table.snapshots() if each.summary and each.summary[_WRITER] == self._settings.name]
-        expired = [each for each in own if each.timestamp_ms < before_ms and each.snapshot_id not in named]
-        if not expired or table.properties.get("gc.enabled", "").lower() == "false":
+        if table.properties.get("gc.enabled", "").lower() == "false":
+            return 0
+        expired, obstacle = plan_expiry(table.metadata, now_ms)
+        if obstacle and obstacle != self._reported_obstacle:
+            logger.warning(_BLOCKED, self._name, obstacle)
+        self._reported_obstacle = obstacle
+        if not expired:
             return 0
         try:
-            unused = {manifest.manifest_path for snapshot in expired for manifest in snapshot.manifests(table.io)}
+            files = self._metadata_files(expired)
             table.maintenance.expire_snapshots().by_ids([snapshot.snapshot_id for snapshot in expired]).commit()
-            for snapshot in table.snapshots():
-                unused -= {manifest.manifest_path for manifest in snapshot.manifests(table.io)}
-            for path in unused | {snapshot.manifest_list for snapshot in expired}:
-                table.io.delete(path)
+            # The catalog's response says which snapshots remain. It may have kept some of ours.
+            self._delete(files - self._metadata_files(table.snapshots()))
         except (*_TRANSIENT, exceptions.CommitFailedException, exceptions.RESTError, ValueError) as error:
             logger.warning("old snapshots of table %s could not be removed this time: %.300s", self._name, error)
             return 0
-        return len(expired)
+        return len({each.snapshot_id for each in expired} - {each.snapshot_id for each in table.snapshots()})
+
+    def report_gap(self) -> None:
+        """Warn once if the history seems to have a gap, such as the expiry of version 0.6 could leave."""
+        if self.loaded and not self._has_reported_gap and (cut_off := cut_off_snapshots(self.loaded.metadata)):
+            logger.warning(_GAP, self._name, max(cut_off, key=lambda each: each.timestamp_ms).snapshot_id)
+            self._has_reported_gap = True
+
+    def _metadata_files(self, snapshots: Sequence[Snapshot]) -> set[str]:
+        """Return the paths of the snapshots' manifest lists and manifests."""
+        manifests = {manifest.manifest_path for each in snapshots for manifest in each.manifests(self.current.io)}
+        return manifests | {each.manifest_list for each in snapshots}
+
+    def _delete(self, paths: Iterable[str]) -> None:
+        """Delete files that no snapshot refers to. A failure is only logged, because it leaves only orphan files."""
+        try:
+            for path in paths:
+                with suppress(FileNotFoundError):  # The catalog or another task may have deleted it.
+                    self.current.io.delete(path)
+        except Exception as error:  # noqa: BLE001 - each file store has its own errors
+            logger.warning("unused files of table %s could not be deleted: %.300s", self._name, error)

@@ -66,6 +66,8 @@ class TableWriter:
         with translated_errors(self._name):
             self._table.refresh()
         self.positions = self._table.positions
+        if self._settings.retention_ms is not None:
+            self._table.report_gap()
 
     def resume(self, place: TopicPartition, offset: int, last: LastRecord | None) -> None:
         """Set the offset from which a partition is read."""
@@ -170,7 +172,7 @@ class TableWriter:
         now_s = self._clock()
         if retention_ms is not None and now_s >= self._expiry_due_s:
             self._expiry_due_s = now_s + min(_EXPIRY_INTERVAL_S, retention_ms / 1000)
-            self._settings.counts["expired_snapshots"] += self._table.expire_snapshots(int(now_s * 1000) - retention_ms)
+            self._settings.counts["expired_snapshots"] += self._table.expire_snapshots(int(now_s * 1000))
 
     def mark_lost(self, offsets: Offsets) -> None:
         """Store in the table that the topic has lost the records before these offsets."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from pyiceberg.exceptions import CommitFailedException
 
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.fingerprinting import LastRecord
@@ -32,6 +32,7 @@ def test_tasks_that_commit_at_the_same_time_keep_each_others_offsets(lake: Lake)
     lake.next_commit = lambda apply: (drain(second, numbered([10, 11], 1)), apply())
     drain(first, numbered([0, 1]))
     assert lake.numbers() == [0, 1, 10, 11]
+    assert lake.stored_manifests() == lake.used_manifests()
     other = TopicPartition("logs", 1)
     assert lake.sink().open([PLACE, other]) == {PLACE: 2, other: 12}
     assert lake.sink(name="another").open([PLACE]) == {}
@@ -115,6 +116,51 @@ def test_a_commit_of_unknown_outcome_is_stored_once(lake: Lake, applied: str) ->
     assert lake.numbers() == [0, 1, 2]
 
 
+@pytest.mark.parametrize("meanwhile", ["nothing", "another task commits", "another tool compacts"])
+def test_a_commit_that_is_applied_and_then_rejected_keeps_its_files(lake: Lake, meanwhile: str) -> None:
+    def repeat(apply: Callable[[], Any]) -> None:
+        apply()
+        if meanwhile == "another task commits":
+            drain(other, numbered([9], 1))
+        if meanwhile == "another tool compacts":
+            lake.table.overwrite(lake.table.scan().to_arrow())
+        apply()
+
+    lake.serve_rest()
+    sink = lake.sink()
+    other = lake.sink(partition=1)
+    drain(sink, numbered([0]))
+    lake.next_commit = repeat
+    drain(sink, numbered([1]))
+    drain(sink, numbered([2]))
+    assert lake.numbers() == ([0, 1, 2, 9] if meanwhile == "another task commits" else [0, 1, 2])
+    assert lake.stored_manifests() == lake.used_manifests()
+
+
+def test_a_commit_that_is_rejected_and_then_applied_keeps_its_files(lake: Lake) -> None:
+    def reject(apply: Callable[[], Any]) -> None:
+        lake.next_commit = lambda retry: (apply(), retry())
+        raise CommitFailedException
+
+    lake.serve_rest()
+    sink = lake.sink()
+    lake.next_commit = reject
+    drain(sink, numbered([0]))
+    assert lake.numbers() == [0]
+
+
+def test_a_schema_change_that_is_applied_and_then_rejected_is_found(lake: Lake) -> None:
+    lake.serve_rest()
+    sink = lake.sink()
+    drain(sink, numbered([0]))
+    wider = records_of([{"n": 1, "text": "new"}], 1)
+    lake.next_commit = lambda apply: (apply(), apply())
+    with pytest.raises(TargetUnavailable):
+        sink.put(wider)
+    drain(sink, wider)
+    assert lake.rows() == [{"n": 0, "text": None}, {"n": 1, "text": "new"}]
+
+
 def compact_and_expire(lake: Lake) -> None:
     lake.table.overwrite(lake.table.scan().to_arrow())
     lake.table.maintenance.expire_snapshots().older_than(datetime(3000, 1, 1, tzinfo=UTC)).commit()
@@ -129,26 +175,6 @@ def test_offsets_survive_compaction_and_expiry_by_another_tool(lake: Lake) -> No
     assert lake.sink().open([PLACE]) == {PLACE: 1}
     drain(sink, numbered([2]))
     assert lake.numbers() == [0, 1, 2]
-
-
-def test_the_sink_expires_only_its_own_untagged_snapshots(lake: Lake, tmp_path: Path) -> None:
-    merging = {"iceberg.tables.auto-create-props.commit.manifest.min-count-to-merge": "2"}
-    sink = lake.sink({"moldau.snapshot.retention.ms": "3600000", **merging})
-    lake.now_s = time.time()
-    drain(sink, numbered([0]))
-    lake.table.manage_snapshots().create_tag(lake.table.current_snapshot().snapshot_id, "audit").commit()
-    drain(lake.sink(name="another"), numbered([9]))
-    drain(sink, numbered([1]))
-    old = lake.table.current_snapshot()
-    files = [old.manifest_list, *(manifest.manifest_path for manifest in old.manifests(lake.table.io))]
-    lake.now_s += 7200
-    drain(sink, numbered([2]))
-    assert [len(lake.table.scan(snapshot_id=each.snapshot_id).to_arrow()) for each in lake.table.snapshots()] == [
-        1,
-        2,
-        4,
-    ]
-    assert not any(lake.table.io.new_input(path).exists() for path in files)
 
 
 def test_offsets_are_released_only_after_the_interval(lake: Lake) -> None:

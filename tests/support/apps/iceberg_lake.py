@@ -63,6 +63,17 @@ class Lake(ExitStack):
     def numbers(self) -> list[int]:
         return [row["n"] for row in self.rows()]
 
+    def used_manifests(self) -> set[str]:
+        """Return the paths of the manifests and manifest lists that the table's snapshots refer to."""
+        table = self.table
+        manifests = {manifest.manifest_path for each in table.snapshots() for manifest in each.manifests(table.io)}
+        return manifests | {each.manifest_list for each in table.snapshots()}
+
+    def stored_manifests(self) -> set[str]:
+        """Return the paths of the manifests and manifest lists in the folder of a local table."""
+        folder = Path(self.table.location().removeprefix("file://"))
+        return {f"file://{path}" for path in folder.glob("metadata/*.avro")}
+
     def sink(self, settings: Mapping[str, str] = {}, partition: int = 0, name: str = "lake") -> IcebergSink:
         """Return a started sink that has opened one partition."""
         sink = IcebergSink(name, {**self.settings, **settings})
