@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from moldau.client.declarative.items import SETTING, TENANT_SETTING, TOPIC, ItemKey, ItemValue, TopicSize
 from moldau.security.tenants.limit_reached import limit_in
+from moldau.security.tenants.partition_counts import is_cut_topic
 from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
@@ -50,10 +51,13 @@ def _owner(topic: str) -> str:
 
 
 def _partitions(items: Items) -> Counter[str]:
-    """Count the topics' partitions by tenant. A topic without a declared count is counted as one partition."""
+    """Count the topics' partitions by tenant. A topic without a declared count is counted as one partition.
+
+    Cut topics are left out. They have their own count, which the controller checks.
+    """
     counts: Counter[str] = Counter()
     for key, size in items.items():
-        if key.kind == TOPIC and isinstance(size, TopicSize):
+        if key.kind == TOPIC and isinstance(size, TopicSize) and not is_cut_topic(key.name):
             counts[_owner(key.name)] += size.partitions or 1
     return counts
 

@@ -21,6 +21,7 @@ from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.remote_topics import is_tiered
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.security.tenants.limit_reached import LimitReached
+from moldau.security.tenants.partition_counts import is_cut_topic
 from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
 from moldau.security.tenants.tenant import Tenant, owner_of
 
@@ -47,31 +48,33 @@ class TenantTopicPolicy:
         self._image = image
         self.defaults = defaults
         self._report = report
-        self._partitions: dict[str, int] = {}  # partition counts by tenant, including this request's additions
+        # The partition counts, including this request's additions, by tenant and by whether they are of cut topics.
+        self._partitions: dict[tuple[str, bool], int] = {}
 
     def partitions_refusal(self, topic: str, more: int) -> Refusal | None:
         """Return an error if `more` partitions would exceed the limit of the topic's tenant."""
         tenant = owner_of(self._image.tenants, topic)
         if tenant is None or tenant.limits.partitions is None:
             return None
-        if tenant.name not in self._partitions:
+        is_cut = is_cut_topic(topic)
+        if (tenant.name, is_cut) not in self._partitions:
             topics = self._image.topics_by_name
             prefix = tenant.prefix
-            self._partitions[tenant.name] = sum(
-                len(topics[name].partitions) for name in topics if name.startswith(prefix)
-            )
-        used = self._partitions[tenant.name]
+            counted = (name for name in topics if name.startswith(prefix) and is_cut_topic(name) == is_cut)
+            self._partitions[tenant.name, is_cut] = sum(len(topics[name].partitions) for name in counted)
+        used = self._partitions[tenant.name, is_cut]
         if used + more <= tenant.limits.partitions:
             return None
         noun = "partition" if used == 1 else "partitions"
-        detail = f"it has {used} {noun} and asks for {more} more. Delete topics, or ask for a higher limit"
+        place = " in cut topics" if is_cut else ""
+        detail = f"it has {used} {noun}{place} and asks for {more} more. Delete topics, or ask for a higher limit"
         return self._refuse(LimitReached(tenant.name, MAX_PARTITIONS, tenant.limits.partitions, detail))
 
     def add_partitions(self, topic: str, more: int) -> None:
         """Count partitions that passed `partitions_refusal` and will be created."""
         tenant = owner_of(self._image.tenants, topic)
-        if tenant is not None and tenant.name in self._partitions:
-            self._partitions[tenant.name] += more
+        if tenant is not None and (key := (tenant.name, is_cut_topic(topic))) in self._partitions:
+            self._partitions[key] += more
 
     def default_factor(self, topic: str, default: int) -> int:
         """Return the default replication factor, clamped to the bounds of the topic's tenant."""

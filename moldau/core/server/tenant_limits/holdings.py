@@ -20,6 +20,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.tenant_limits.account import Holdings
+from moldau.security.tenants.partition_counts import is_cut_topic
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 # A new leader counts a partition's size only after this many measurements. Until then, the previous leader's last
@@ -94,7 +95,7 @@ class HoldingsMeter:
                 size = sizes[partition] = self._size(partition, factor)
                 size.measurements += 1
                 held = holdings[tenant]
-                held.partitions += 1
+                held.partitions += not is_cut_topic(partition.topic)
                 held.unsized_partitions += partition.log.remote is not None and partition.log.remote.manifest is None
                 if size.measurements >= SETTLED_AFTER:
                     held.storage_bytes += size.of(partition) * factor

@@ -16,6 +16,7 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
 
     Each partition is counted only by its leader. This applies to `partitions`, `storage_bytes` and
     `remote_storage_bytes`. For `storage_bytes`, the leader multiplies the size of its log by the replication factor.
+    `partitions` leaves out cut topics, which have their own count.
 
     `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
     """

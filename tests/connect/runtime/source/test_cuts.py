@@ -6,6 +6,7 @@ import struct
 from contextlib import closing
 
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.consumer.bulk_reader import BulkReader
@@ -145,11 +146,15 @@ def test_a_connector_without_the_rights_runs_and_says_so(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_tenant_at_its_partition_limit_keeps_capturing(tmp_path):
+def test_the_cut_topic_takes_no_partition_of_a_tenant(tmp_path):
     with tenant_broker(tmp_path / "data", names=()) as site:
-        site.add_tenant("red", {"max.partitions": "2"})
+        site.add_tenant("red", {"max.partitions": "3"})
         rig = ConnectRig(tmp_path, site.connection("red/admin"))
-        Admin(rig.connection).create_topic("db.s.a", 1, 1, {})
+        cluster = Admin(rig.connection)
+        cluster.create_topic("db.s.a", 1, 1, {})
         view = task_view(rig.once(capture("a.")))
-    assert view.records == 1
-    assert "max.partitions" in view.errors[0].message
+        assert (view.records, view.errors) == (1, [])
+        assert counted_cuts(rig) == [(True, {"db.s.a": 1})]
+        cluster.create_topic("results", 1, 1, {})
+        with pytest.raises(KafkaException, match=r"max\.partitions=3: it has 3 partitions and"):
+            cluster.create_topic("more", 1, 1, {})

@@ -58,6 +58,19 @@ def test_the_partition_limit_is_exact(seed: int) -> None:
         assert used(image) == limit - room
 
 
+@pytest.mark.parametrize("is_one_request", [False, True])
+def test_cut_topics_have_their_own_count_of_partitions(is_one_request: bool) -> None:
+    names = ["__moldau-cuts.a", "a", "__moldau-cuts.b", "__moldau-cuts.c", "b", "c", "x.__moldau-cuts.d"]
+    topics = [NewTopic(f"red.{name}", 1, 1) for name in names]
+    image = with_red({"max.partitions": "2"})
+    for request in [topics] if is_one_request else [[topic] for topic in topics]:
+        image, _ = created(image, *request)
+    assert set(image.topics_by_name) == {"red.a", "red.b", "red.__moldau-cuts.a", "red.__moldau-cuts.b"}
+    growth = NewPartitions("red.__moldau-cuts.a", 2)
+    refusal = decide_partition_creation(image, [growth], Random()).answer[growth.name]
+    assert "it has 2 partitions in cut topics" in refusal.message
+
+
 @pytest.mark.parametrize(
     ("bound", "given", "stored"),
     [

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from moldau.cli.security.audit import audit
 from moldau.client.admin.acls import create_acls
+from moldau.client.admin.admin_client import Admin
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
@@ -24,10 +25,11 @@ LIMIT = {"tenant": "red", "limit": "max.partitions"}
 
 
 def use(site: Site) -> None:
-    """Red reaches its limit."""
+    """Red reaches its limit, to which its cut topic does not count."""
     site.add_tenant("red", {"max.partitions": "3"})
     site.add_tenant("blue")
     site.add_tenant("idle")
+    Admin(site.connection("red/admin")).create_topic("__moldau-cuts.shop.capture", 1, 1, {})
     for user, topic, code in (("red", "a", 0), ("red", "b", ErrorCode.POLICY_VIOLATION), ("blue", "a", 0)):
         with BrokerPool(site.connection(f"{user}/admin")) as brokers:
             request = CreateTopicsRequest([CreatableTopic(topic, 2, 1)], timeout_ms=30_000)
