@@ -2,6 +2,9 @@
 
 The user's own setup always wins. By default, our handler is therefore only Python's handler of last resort. A handler
 on the root logger would turn a later `logging.basicConfig` into a no-op.
+
+A level above WARN applies only to Moldau's loggers. It is often set for all processes to quieten the broker, and must
+not hide the warnings of the user's code.
 """
 
 from __future__ import annotations
@@ -95,8 +98,10 @@ def _chosen_level() -> int | None:
 
 
 def _apply_level(level: int) -> None:
+    """Set the level of Moldau's loggers. Other loggers may log more as a result, but never less."""
     logging.getLogger(MOLDAU_LOGGER).setLevel(level)
-    logging.root.setLevel(max(level, logging.INFO))  # the DEBUG records of libraries may contain secrets
+    others_level = max(level, logging.INFO)  # the DEBUG records of libraries may contain secrets
+    logging.root.setLevel(min(others_level, logging.root.level))
 
 
 class _PartHandler(logging.Handler):
@@ -106,7 +111,7 @@ class _PartHandler(logging.Handler):
         super().__init__()
         self.setFormatter(_TracedJsonFormatter() if form == "json" else ConsoleFormatter())
         # Some libraries lower the levels of their own loggers, and rely on the lack of a handler to stay quiet.
-        self._others_level = level or logging.WARNING
+        self._others_level = min(level or logging.WARNING, logging.WARNING)
 
     def emit(self, record: logging.LogRecord) -> None:
         if record.levelno < self._others_level and record.name.partition(".")[0] != MOLDAU_LOGGER:

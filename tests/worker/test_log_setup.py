@@ -13,7 +13,7 @@ from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
 from moldau.core.base.errors import ConfigError
 from moldau.worker.command_messages import as_log_line, as_plain_lines
-from moldau.worker.log_setup import set_up_library_fallback, set_up_logging
+from moldau.worker.log_setup import set_up_fallback, set_up_library_fallback, set_up_logging
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def fresh(monkeypatch):
     [
         ("", {"moldau.a": "WARN", "moldau.progress": "INFO", "shop": "WARN", "noisy": "WARN"}),
         ("debug", {"moldau.a": "DEBUG", "moldau.progress": "DEBUG", "shop": "INFO", "noisy": "DEBUG"}),
-        ("ERROR", {}),
+        ("ERROR", {"shop": "WARN", "noisy": "WARN"}),
     ],
 )
 def test_the_lowest_level_of_each_logger(fresh, capsys, level, expected):
@@ -49,6 +49,25 @@ def test_the_lowest_level_of_each_logger(fresh, capsys, level, expected):
             logging.getLogger(name).log(number, "text")
     lines = re.findall(r"\d\d:\d\d:\d\d,\d+ (\w+) (\S+): text", capsys.readouterr().err)
     assert {name: level for level, name in lines} == expected
+
+
+@pytest.mark.parametrize("set_up", [set_up_fallback, set_up_library_fallback, set_up_logging])
+@pytest.mark.parametrize("form", ["", "json"])
+def test_a_high_level_does_not_hide_a_programs_warnings(fresh, capsys, set_up, form):
+    fresh(form, "FATAL")
+    set_up()
+    logging.getLogger("shop").warning("suspicious")
+    assert "suspicious" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("level", ["INFO", "WARN", "ERROR"])
+def test_the_level_does_not_hide_records_from_a_programs_handler(fresh, capsys, level):
+    fresh(level=level)
+    logging.root.setLevel(logging.DEBUG)
+    logging.getLogger("shop").addHandler(logging.StreamHandler())
+    set_up_logging()
+    logging.getLogger("shop").debug("detail")
+    assert capsys.readouterr().err == "detail\n"
 
 
 @pytest.mark.parametrize("is_late", [False, True])
