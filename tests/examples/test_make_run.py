@@ -61,7 +61,9 @@ def test_the_run_ends_by_itself_without_a_feedback_loop(tmp_path: Path) -> None:
     command = [*COMMAND, "", *PORTS, f"--set=connectors.log-files.file={tmp_path}/logs"]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "\nready" in done.stdout
+    running_output = done.stdout.partition("\nstopping\n")[0]
+    assert running_output.splitlines()[-1].startswith("ready: console http://")
+    assert "records in the last" not in done.stdout
     # The broker writes a line a second. A feedback loop would write many more.
     assert sum(len(path.read_bytes().splitlines()) for path in (tmp_path / "logs").iterdir()) < 200
 

@@ -51,6 +51,7 @@ class LogOutput:
         self._lines: deque[str] = deque()
         self._skipped = 0
         self._is_closed = False
+        self._is_announcement_last = True
         self._changed = threading.Condition()
         self._thread = threading.Thread(target=self._run, name="output", daemon=True)
         self._thread.start()
@@ -60,7 +61,14 @@ class LogOutput:
         shown = [line for line in displayed_lines(lines) if not (self._is_brief and is_routine(part, line))]
         self._queue([f"{part:<{self._width}} | {line}" for line in shown])
 
+    @property
+    def is_announcement_buried(self) -> bool:
+        """Whether the output is brief, and other lines have followed the latest announcement."""
+        return self._is_brief and not self._is_announcement_last
+
     def _queue(self, shown: Sequence[str]) -> None:
+        if shown:
+            self._is_announcement_last = False
         with self._changed:
             room = max(0, LINES_MAX - len(self._lines))
             self._skipped += len(shown[room:])
@@ -69,6 +77,7 @@ class LogOutput:
 
     def announce(self, text: str) -> None:
         """Queue a line without a process name in front. It is printed even if the buffer is full."""
+        self._is_announcement_last = True
         with self._changed:
             self._lines.append(self._own_line(text))
             self._changed.notify()

@@ -54,7 +54,8 @@ class PlatformRun:
     ) -> None:
         self._view = view
         output_class = _output_class(platform.file.config.log_format)
-        self._output = view or output_class([OWN_NAME, *platform.specs], is_brief=once)
+        is_brief = once or platform.file.config.is_output_brief
+        self._output = view or output_class([OWN_NAME, *platform.specs], is_brief=is_brief)
         self._supervisor = PlatformSupervisor(platform, state, self._output)
         self._control = ControlServer(self._supervisor)
         self._health = HealthExporter(self._supervisor.note, with_errors=platform.file.config.metrics_errors)
@@ -150,8 +151,8 @@ class PlatformRun:
     async def _announce_ready(self) -> None:
         """Wait for the platform's parts to start, then print `ready` and the addresses.
 
-        Before that line, warn about each part that cannot work yet. Print the line again whenever an address changes.
-        This coroutine runs until it is cancelled.
+        Before that line, warn about each part that cannot work yet. Print the line again whenever an address changes,
+        and with `output.brief` also after other output. This coroutine runs until it is cancelled.
         """
         announced = ""
         due_s = time.monotonic() + _WAITING_NOTE_S
@@ -171,8 +172,11 @@ class PlatformRun:
         if self._view is not None:
             self._graph = await self._supervisor.sample()  # sample again, so that no part is still shown as starting
         while True:
-            if announced != (announced := f"ready: {self._addresses()}"):  # print again if --watch changes an address
-                self._output.announce(announced)
+            line = f"ready: {self._addresses()}"  # --watch can change an address
+            is_buried = isinstance(self._output, LogOutput) and self._output.is_announcement_buried
+            if line != announced or is_buried:
+                announced = line
+                self._output.announce(line)
             await asyncio.sleep(_SAMPLE_S)
 
     def _addresses(self) -> str:

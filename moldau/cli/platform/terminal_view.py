@@ -23,7 +23,7 @@ LINES_PER_REFRESH_MAX = 200
 
 _ERRORS_SHOWN = 3
 _NOT_WORKING = ("starting", "restarting", "failed", "unreachable", "blocked")
-_OTHER_LINES = 6 + _ERRORS_SHOWN  # the lines of the view that are not table rows
+_OTHER_LINES = 7 + _ERRORS_SHOWN  # the lines of the view that are not table rows
 _ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
 _COLORS = {"running": "green", "finished": "green", **dict.fromkeys(_NOT_WORKING[1:], "red")}
 # Matches color codes and control characters. They are removed, so that a quoted record cannot control the terminal.
@@ -71,6 +71,8 @@ class TerminalView:
                 return
             view = render(self._headline, list(status_rows(supervisor, graph)), *self._console.size)
             footer = Text(f"Logs are in {supervisor.state.logs}. Ctrl-C stops the platform.", "dim", no_wrap=True)
+            if console := supervisor.platform.addresses().get(PartKind.CONSOLE):
+                footer = Text.assemble(footer, "\n", (f"Open the console at {console}", "bold"), no_wrap=True)
             self._live.update(Group(view, footer) if self._headline.startswith("ready") else view, refresh=True)
 
     def close(self) -> None:

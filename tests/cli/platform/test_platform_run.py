@@ -238,3 +238,21 @@ def test_a_part_that_cannot_start_hides_no_health(platform, capsys):
     parts = {row["part"]: row for row in json.loads(capsys.readouterr().out)["parts"]}
     assert parts["streams.errors"]["last_error"] == "its last output: wrong password"
     assert parts["mirrors.east"]["health_code"] == "no_progress"
+
+
+@pytest.mark.parametrize(("setting", "count"), [("", 1), ('[up]\n"output.brief" = true\n', 2)])
+def test_brief_output_repeats_the_addresses_below_later_lines(platform, monkeypatch, setting, count):
+    monkeypatch.setattr("moldau.cli.platform.platform_run._SAMPLE_S", 0.01)
+    platform.file.write_text(setting + BROKER)
+
+    async def scenario():
+        async with platform.running():
+            await platform.shows("ready: ")
+            platform.file.write_text(setting + BROKER + PROGRAM)
+            await platform.shows("streams.errors is running")
+            await platform.shows("ready: ", count)
+            if setting:
+                await async_wait_until(lambda: platform.output.splitlines()[-1].startswith("ready: "), "the last line")
+
+    asyncio.run(scenario())
+    assert setting or platform.output.count("ready: ") == 1
